@@ -5,7 +5,8 @@ one that is too short is dropped or shortened without a message.
 """
 
 import json
-from collections.abc import Iterable, Mapping
+import shlex
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -46,6 +47,13 @@ SAMPLE_S = 4.0
 MOST_FRAMES = 81
 """The most frames that Wan's models are usually trained on."""
 
+Size = tuple[int, int]
+"""Width and height in px."""
+_WAN_SIZES: Mapping[str, tuple[Size, ...]] = {
+    "480p": ((832, 480), (480, 832), (624, 624)),
+    "720p": ((1280, 720), (720, 1280), (960, 960)),
+}
+
 
 @dataclass(frozen=True)
 class Target:
@@ -76,6 +84,36 @@ class Target:
     """Whether all files of a clip lie side by side, and the caption's file also says where the clip comes from."""
     optional: Mapping[str, Part] = field(default_factory=dict)
     """Columns that the model can do without. Exports leave them out, and lists that have them are checked with them."""
+    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: _WAN_SIZES)
+    """The model's own sizes, by the name that ``--size`` takes: landscape, upright and square."""
+    takes_samples: bool = True
+    """Whether an export without ``--size`` has the samples' 720×480. If not, it has the first of ``sizes``."""
+    track: tuple[int, int] | None = None
+    """Samples per second and channels of the audio in the video; None if the video is silent."""
+    speech: str | None = None
+    """How the model's prompts quote what is said; None if they do not."""
+    skeleton: bool = True
+    """False for an export that a released version began: it goes on without skeletons."""
+
+    @property
+    def hears(self) -> bool:
+        """Whether the model is trained on audio."""
+        return not self.together and (self.track is not None or "sound" in self.parts)
+
+    def sizes_of(self, given: str) -> tuple[Size, ...]:
+        """The sizes that ``--size`` names. Raises :class:`UserError` if the model cannot take one."""
+        if given not in self.sizes:
+            raise UserError(f"--size {given}: choose {' or '.join(self.sizes)}")
+        return self.sizes[given]
+
+    def refuse_length(self, frames: int) -> None:
+        """Raise :class:`UserError` if the model cannot be trained on so many frames."""
+        if not self.takes(frames):
+            raise UserError(f"--frames {frames}: the model takes {self.lengths}")
+
+    def printed(self, out: Path, frames: int, sizes: Collection[Size]) -> str:
+        """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
+        return self.arguments.format(out=shlex.quote(str(out.absolute())), frames=frames)
 
     @property
     def parts(self) -> frozenset[Part]:
@@ -303,8 +341,13 @@ def target_of(trainer: str, fps: int | None) -> Target:
     return replace(target, fps=fps)
 
 
-def write_lists(out: Path, target: Target, frames: int, clips: Iterable[tuple[str, str]]) -> None:
-    """Write the files of the export that name its videos. ``clips`` yields id and caption of each."""
+def write_lists(
+    out: Path, target: Target, frames: int, clips: Iterable[tuple[str, str]], sizes: Mapping[str, Size] | None = None
+) -> None:
+    """Write the files of the export that name its videos. ``clips`` yields id and prompt of each.
+
+    ``sizes`` has the size of each by its id; without it, all are 720×480.
+    """
     if target.loader.lists:
         in_lines = target.listing.endswith(".jsonl")
 

@@ -11,7 +11,9 @@ from faceloom.config import Section
 from faceloom.weights.models import file_sha256, sha256_of
 
 if TYPE_CHECKING:
-    from faceloom.curation.measure.view import Window
+    import numpy as np
+
+    from faceloom.curation.measure.view import Shot, Window
 
 
 @dataclass(frozen=True)
@@ -76,6 +78,10 @@ class Measure(Section):
     def __call__(self, window: "Window") -> Mapping[str, Any]:
         """A number for each of :attr:`statistics`. None or NaN means "cannot be judged", and passes every limit."""
         raise NotImplementedError(f"{type(self).__name__} has no __call__(self, window)")
+
+    def _spoken(self, shot: "Shot") -> "np.ndarray | None":
+        """When the words of ``shot`` begin and end: ``[N, 2]``, on the clock of its ``times_s``. None if unknown."""
+        return None
 
     def weight_hashes(self) -> list[str]:
         """Hashes of the files that results depend on: :attr:`models`, and each ``Path`` in the settings.

@@ -96,6 +96,10 @@ class SourceWindow(Window):
     crop: CropWindow
     text_boxes: list[float] | None = None
     """Where text was found, for the ledger."""
+    texts: dict[str, str] = field(default_factory=dict)
+    """What measures have returned as text, by ledger column."""
+    clip_s: float = 0.0
+    """How long the clip lasts that is exported from the start of the window; 0 if that is not known."""
 
     def __post_init__(self) -> None:
         self.fps, self.length = self.shot.fps, len(self.indices)

@@ -1,7 +1,7 @@
 """The windows of a followed face that could become samples: their crops, their statistics, and which of them are best."""
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from math import isnan
 
 import numpy as np
@@ -55,7 +55,8 @@ class Candidate:
     """A window ``[start, stop)`` of the sampled frames, with its crop, its statistics, and its landmarks with gaps filled.
 
     ``text_boxes`` say where text is, if it was looked for, as :class:`faceloom.curation.measure.text.Text` has them.
-    ``longer`` is a longer window around it, if one was asked for and passes every rule.
+    ``longer`` is a longer window around it, if one was asked for and passes every rule. ``texts`` are what measures have
+    returned as text, by ledger column.
     """
 
     start: int
@@ -65,6 +66,7 @@ class Candidate:
     statistics: dict[str, float]
     text_boxes: list[float] | None = None
     longer: "Candidate | None" = None
+    texts: Mapping[str, str] = field(default_factory=dict)
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:

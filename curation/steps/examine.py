@@ -5,7 +5,7 @@ the work on the clip, unless all statistics are requested.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -99,6 +99,7 @@ class Findings:
     passed: "Passed | None" = None
     signature: Signature | None = None
     """Of a clip that passed."""
+    texts: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass
@@ -248,7 +249,7 @@ def _examine(
                 found, windows = calmer, best_windows(calmer, statistics, config)
 
     measures, shots = tools.measures(config), Shots(followed, probed, config.character.max_gap)
-    boxes: dict[int, list[float] | None] = {}
+    noted: dict[int, dict[str, Any]] = {}
 
     def measured(window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
@@ -257,16 +258,16 @@ def _examine(
         for measure in measures:
             with clock.step(measure.name):
                 late |= measure(view)
-        boxes[window.start] = view.text_boxes
+        noted[window.start] = {"text_boxes": view.text_boxes, "texts": view.texts}
         return late
 
     if windows and (all_statistics or first_failure(statistics | windows[0].statistics, config) is None):
         best = best_measured(found, statistics, config, measured)
-        windows = [replace(window, text_boxes=boxes.get(window.start)) for window in best]
+        windows = [replace(window, **noted[window.start]) for window in best]
     if windows:
         trace.window = windows[0]
         statistics |= windows[0].statistics
-        findings.text_boxes = windows[0].text_boxes
+        findings.text_boxes, findings.texts = windows[0].text_boxes, windows[0].texts
     if not ends_here() and findings.rejected is None:
         if config.window.longer_s:
             windows = [replace(w, longer=_longer(followed, w, statistics, config, measured)) for w in windows]
