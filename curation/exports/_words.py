@@ -1,0 +1,99 @@
+"""The transcripts of a dataset's clips, and how each model wants spoken words in its prompt."""
+
+import re
+import unicodedata
+from collections.abc import Collection
+from pathlib import Path
+
+from faceloom.curation.ledger import read_fragments
+from faceloom.curation.measure._said import Transcript, Word
+from faceloom.errors import UserError
+from faceloom.shards._measures import find_measure, read_part
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+
+__all__ = ["Transcript", "Word", "prompt", "transcripts"]
+
+_MEASURE, _LANGUAGE, _WORDS = "transcript", "transcript_language", "transcript_words"
+_CODES = (
+    "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
+    "bo:Tibetan br:Breton bs:Bosnian ca:Catalan cs:Czech cy:Welsh da:Danish de:German el:Greek en:English "
+    "es:Spanish et:Estonian eu:Basque fa:Persian fi:Finnish fo:Faroese fr:French gl:Galician gu:Gujarati ha:Hausa "
+    "haw:Hawaiian he:Hebrew hi:Hindi hr:Croatian ht:Haitian_Creole hu:Hungarian hy:Armenian id:Indonesian "
+    "is:Icelandic it:Italian ja:Japanese jw:Javanese ka:Georgian kk:Kazakh km:Khmer kn:Kannada ko:Korean la:Latin "
+    "lb:Luxembourgish ln:Lingala lo:Lao lt:Lithuanian lv:Latvian mg:Malagasy mi:Maori mk:Macedonian ml:Malayalam "
+    "mn:Mongolian mr:Marathi ms:Malay mt:Maltese my:Burmese ne:Nepali nl:Dutch nn:Nynorsk no:Norwegian oc:Occitan "
+    "pa:Punjabi pl:Polish ps:Pashto pt:Portuguese ro:Romanian ru:Russian sa:Sanskrit sd:Sindhi si:Sinhala sk:Slovak "
+    "sl:Slovenian sn:Shona so:Somali sq:Albanian sr:Serbian su:Sundanese sv:Swedish sw:Swahili ta:Tamil te:Telugu "
+    "tg:Tajik th:Thai tk:Turkmen tl:Tagalog tr:Turkish tt:Tatar uk:Ukrainian ur:Urdu uz:Uzbek vi:Vietnamese "
+    "yi:Yiddish yo:Yoruba yue:Cantonese zh:Chinese "
+)
+_LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _CODES.split())
+"""English names by Whisper's codes."""
+_DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff02]')
+_BRACKETS = re.compile(r"[<>\[\]]")
+_H3_LATER_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
+
+
+def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
+    """The transcripts that these clips of ``part`` have, from curation or from ``faceloom measure``.
+
+    Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
+    """
+    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", _LANGUAGE, _WORDS])
+    if _WORDS not in table.column_names:
+        record = find_measure(dataset, _MEASURE)
+        if record is None or not {_LANGUAGE, _WORDS} <= {column.name for column in record.columns}:
+            return {}
+        if why := record.shortfall(DatasetRecord.load(dataset)):
+            raise UserError(why)
+        if part >= len(record.parts):
+            return {}
+        table = read_part(dataset, record, part)
+    wanted, found = set(clip_ids), {}
+    for row in table.to_pylist():
+        if row["clip_id"] in wanted and row[_WORDS] is not None:
+            try:
+                found[row["clip_id"]] = Transcript.from_json(row.get(_LANGUAGE) or "", row[_WORDS])
+            except (ValueError, TypeError) as error:
+                raise UserError(
+                    f"{dataset}: {_WORDS} of clip {row['clip_id']} is not as the measure {_MEASURE} writes it ({error})"
+                ) from None
+    return found
+
+
+def prompt(convention: str | None, caption: str, said: Transcript | None) -> str:
+    """One line: the ``caption``, and what is ``said`` as the model of the ``convention`` was trained to read it.
+
+    Without a convention, the caption is returned as it is. Words are left out if they are unknown or not complete, or if
+    the caption already has them.
+    """
+    if convention is None:
+        return caption
+    if convention not in ("ltx2", "h3"):
+        raise ValueError(f"there is no convention {convention!r} for speech")
+    caption = _line(caption)
+    if said is None or not said.complete:
+        return caption
+    language, words = _LANGUAGES.get(said.language), _line(said.text)
+    if words and words.casefold() in caption.casefold() and len(said.words) > 2:
+        return caption
+    if convention == "ltx2":
+        # LTX-2's captions quote speech, name its language unless that is English, and state that there is none.
+        spoken_in = f" in {language}" if language not in (None, "English") else ""
+        quoted = _DOUBLE_QUOTES.sub("'", words)
+        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else "No one speaks.")
+    words = _line(_BRACKETS.sub(" ", words))
+    if not words or "<d>" in caption:
+        return caption
+    speech = f"The person (S1) says: <d>{f'[{language}] ' if language else ''}{words}</d>"
+    # In a caption with H3's three fields, speech belongs to the first.
+    at = found.start() if (found := _H3_LATER_FIELDS.search(caption)) else len(caption)
+    return f"{_joined(caption[:at].rstrip(), speech)} {caption[at:]}".rstrip()
+
+
+def _line(text: str) -> str:
+    return " ".join("".join(" " if unicodedata.category(each) == "Cc" else each for each in text).split())
+
+
+def _joined(caption: str, sentence: str) -> str:
+    return f"{caption}{'.' if caption[-1:].isalnum() else ''} {sentence}".lstrip()
