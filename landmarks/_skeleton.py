@@ -1,0 +1,75 @@
+"""The 62 points of Wan-Animate's skeleton, and how its preprocessing draws them.
+
+A point is x, y in px and a confidence. Left and right are the person's own.
+"""
+
+import colorsys
+import math
+
+import cv2
+import numpy as np
+
+POINTS = 62
+NOSE, NECK = 0, 1
+SHOULDERS, ELBOWS, WRISTS = (5, 2), (6, 3), (7, 4)  # left, right
+HIPS, KNEES, ANKLES, TOES = (11, 8), (12, 9), (13, 10), (18, 19)
+HEAD = [NOSE, 14, 15, 16, 17]  # nose, right and left eye, right and left ear
+BODY = slice(0, 20)
+HANDS = (slice(20, 41), slice(41, 62))
+
+MIN_CONFIDENCE = 0.5
+"""Points with less are not drawn."""
+
+# Limb i and joint i have colour i.
+# fmt: off
+_LIMBS = (
+    (1, 2), (1, 5), (2, 3), (3, 4), (5, 6), (6, 7), (1, 8), (8, 9), (9, 10), (1, 11), (11, 12), (12, 13),
+    (1, 0), (0, 14), (14, 16), (0, 15), (15, 17), (13, 18), (10, 19),
+)
+_COLOURS = (
+    (255, 0, 0), (255, 85, 0), (255, 170, 0), (255, 255, 0), (170, 255, 0), (85, 255, 0), (0, 255, 0), (0, 255, 85),
+    (0, 255, 170), (0, 255, 255), (0, 170, 255), (0, 85, 255), (0, 0, 255), (85, 0, 255), (170, 0, 255), (255, 0, 255),
+    (255, 0, 170), (255, 0, 85), (200, 200, 0), (100, 100, 0),
+)
+# fmt: on
+_LIMB_BRIGHTNESS = 0.6
+_BONES = tuple((end - 1 if end % 4 != 1 else 0, end) for end in range(1, 21))  # five chains of four, from the wrist
+_BONE_COLOURS = tuple(tuple(255 * part for part in colorsys.hsv_to_rgb(bone / 20, 1, 1)) for bone in range(20))
+_KNUCKLE_COLOUR = (0, 0, 255)
+
+
+def draw(points: np.ndarray, size: tuple[int, int]) -> np.ndarray:
+    """Draw ``points[62, 3]`` on black, in a picture of ``size`` = (width, height) px. Returns uint8 RGB ``[H, W, 3]``."""
+    picture = np.zeros((size[1], size[0], 3), np.uint8)
+    radius = max(min(size) // 200 - 1, 1)
+    points = np.asarray(points, np.float64)
+    _draw_body(picture, points[BODY], radius)
+    for hand in HANDS:
+        _draw_hand(picture, points[hand], max(radius // 2, 1))
+    return picture
+
+
+def _draw_body(picture: np.ndarray, points: np.ndarray, radius: int) -> None:
+    joints = {index: (x, y) for index, (x, y, confidence) in enumerate(points.tolist()) if confidence >= MIN_CONFIDENCE}
+    for (start, end), colour in zip(_LIMBS, _COLOURS, strict=False):
+        if start in joints and end in joints:
+            (x0, y0), (x1, y1) = joints[start], joints[end]
+            centre = int((x0 + x1) / 2), int((y0 + y1) / 2)
+            axes = int(math.hypot(x0 - x1, y0 - y1) / 2), radius
+            outline = cv2.ellipse2Poly(centre, axes, int(math.degrees(math.atan2(y0 - y1, x0 - x1))), 0, 360, 1)
+            cv2.fillConvexPoly(picture, np.asarray(outline), [int(part * _LIMB_BRIGHTNESS) for part in colour])
+    for index, (x, y) in joints.items():
+        cv2.circle(picture, (int(x), int(y)), radius, _COLOURS[index], cv2.FILLED)
+
+
+def _draw_hand(picture: np.ndarray, points: np.ndarray, width: int) -> None:
+    joints = {
+        index: (int(x), int(y))
+        for index, (x, y, confidence) in enumerate(points.tolist())
+        if confidence >= MIN_CONFIDENCE and min(x, y) >= 1
+    }
+    for (start, end), colour in zip(_BONES, _BONE_COLOURS, strict=True):
+        if start in joints and end in joints:
+            cv2.line(picture, joints[start], joints[end], colour, width)
+    for joint in joints.values():
+        cv2.circle(picture, joint, width, _KNUCKLE_COLOUR, cv2.FILLED)
