@@ -1,6 +1,7 @@
 """Removes from an export what was taken down from its dataset. No source is read, and no video is cut."""
 
 import re
+import shutil
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -52,8 +53,10 @@ def remove_losses(out: Path, target: Target, frames: int, parts: int, losses: li
     """
     gone = {clip for loss in losses for clip in loss.clips}
     known = {clip for part in _committed(out, parts) for clip in _values(read_fragment(out, part), "clip_id")}
-    # dataset.toml has the trainer keep the latents of each clip in cache/, under the clip's name.
-    for folder in (*target.folders, *(["cache"] if target.settings else [])):
+    for folder in target.packed_caches if losses else ():
+        for of_model in (out / folder).glob("*/"):
+            shutil.rmtree(of_model)  # the trainer fills it again
+    for folder in (*target.folders, *target.caches):
         remove_temporaries(out / folder)
         for name in file_names(out / folder):
             if (named := _OF_CLIP.match(name)) and (named[1] in gone or (unfinished and named[1] not in known)):

@@ -92,7 +92,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
         yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
     # The file beside a video is known to lack its caption.
-    wanted = [column for column, part in target.columns.items() if part != "caption" or not loader.beside]
+    wanted = [column for column, part in target.columns.items() if part != "caption" or loader.lists]
     missing = [column for column in wanted if column not in cells]
     if missing:
         yield Fault(f"{', '.join(missing)} missing", loader.broken, "add what is missing")
@@ -211,6 +211,8 @@ def _of_other(column: str, part: Part, path: Path, video: _Video | None, listing
             yield Fault(what, loader.short_sound, "use the audio of the whole video")
         if fault := heard.fault(column):
             yield fault
+    elif part == "points":
+        yield from _of_points(column, path, video)
     elif part == "reference":
         size = image_size(path)
     else:
@@ -227,6 +229,16 @@ def _of_other(column: str, part: Part, path: Path, video: _Video | None, listing
         what = f"{column} is {size[0]}x{size[1]}, the video {video.width}x{video.height}"
         effect = "distorts it" if loader.same_numbers else "adds black bars to the video"
         yield Fault(what, effect, "cut it to the shape of the video")
+
+
+def _of_points(column: str, path: Path, video: _Video | None) -> Iterator[Fault]:
+    try:
+        shape = np.lib.format.open_memmap(path, "r").shape
+    except (ValueError, EOFError, IsADirectoryError):
+        raise UserError(f"{path} is not a whole NumPy file") from None
+    if video and shape[:1] != (video.frames,):
+        what = f"{column} has the shape {shape}, the video {video.frames} frames"
+        yield Fault(what, "may pair frames with the wrong points", "write the points of each frame")
 
 
 def _same_file(one: Path, other: Path) -> bool:

@@ -1,12 +1,12 @@
 """How other trainers read their data, and what they do with a row that is not in order: mostly they go on without a word.
 
 All of this was read in their code: DiffSynth-Studio's ``UnifiedDataset``, VideoX-Fun's dataset classes and batch sampler, the
-preprocessing of NeMo Automodel, and musubi-tuner's data sources.
+preprocessing of NeMo Automodel and of LTX-2, and the datasets of musubi-tuner, ai-toolkit and diffusion-pipe.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Literal
 
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -53,6 +53,30 @@ class Loader:
     """Whether all reference pictures must have one shape, because they decide that of the training."""
     decord: bool = False
     """Whether it reads videos with decord."""
+    own_buckets: bool = False
+    """Whether it takes any one size, but several only if they are the model's own."""
+    any_rate: bool = False
+    """Whether it tells the model the rate of each video."""
+    counts_time: bool = False
+    """Whether it resamples by the mean rate, and rounds the number of frames down."""
+    sideways: bool = False
+    """Whether it ignores the tag that says how a video is turned."""
+    mute: str = ""
+    """For a video without audio, if it trains on the video's own track."""
+    ignores_start: bool = False
+    """Whether it reads the track from its first sample, even if the frames begin at another time."""
+    sidecars: frozenset[str] = frozenset()
+    """Endings of audio files that it takes instead of the track, if they have the video's name."""
+    images: str = ""
+    """For an image among the videos, if it reads those."""
+    skips: frozenset[str] | None = None
+    """Endings of the files that it does not take for media, if it opens all others."""
+    hides: bool = False
+    """Whether it leaves out what is hidden, and ``_controls``."""
+    all_captions: str = ""
+    """Name of a file in the folder that has the captions of all videos, and displaces their own files."""
+    settings: Literal["", "musubi", "ai-toolkit", "diffusion-pipe"] = ""
+    """Whose kind of configuration names its folders."""
 
 
 AT_START = "stops at its start"
@@ -83,6 +107,7 @@ VIDEOX = Loader(
     untyped="treats it as an image, and hangs when this row comes up",
     same_numbers=True,
     decord=True,
+    own_buckets=True,
 )
 VIDEOX_CONTROLLED = replace(VIDEOX, untyped="treats it as an image, and drops it if width or height is missing")
 VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
@@ -95,6 +120,7 @@ NEMO = Loader(
     beside=".json",
     subfolders=True,
     spreads=True,
+    own_buckets=True,
 )
 NEMO_TRIPLETS = Loader(
     broken="stops",
@@ -109,7 +135,60 @@ MUSUBI = Loader(
     short="leaves it out",
     videos=frozenset({".mp4", ".webm", ".avi", ".mkv", ".mov", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg"}),
     beside=".txt",
+    settings="musubi",
 )
+_TWICE = "shows frames twice"
+_PICTURE_ONLY = "trains on its frames alone"
+_STILL = "trains on it as a sample of one frame"
+MUSUBI_H3 = replace(
+    MUSUBI,
+    repeats=_TWICE,
+    mute=_PICTURE_ONLY,
+    short_sound="stops",
+    sidecars=frozenset({".aac", ".flac", ".m4a", ".mp3", ".ogg", ".opus", ".wav"}),
+)
+LTX2 = Loader(
+    broken="stops, or leaves it out",
+    short="leaves it out, or crops it to a shorter bucket of any shape",
+    short_sound="adds silence",
+    videos=frozenset(),
+    lists=(".json", ".jsonl", ".csv"),
+    beside=".txt",  # not read; with it, the export's videos/ also serves the trainers that have no list
+    absent=_PANDAS,
+    any_rate=True,
+    sideways=True,
+    mute="leaves it out of a training with audio",
+    ignores_start=True,
+)
+AI_TOOLKIT = Loader(
+    broken="stops, or leaves it out",
+    short="stretches it, too slow",
+    no_caption=_NO_TEXT,
+    videos=frozenset({".mp4", ".avi", ".mov", ".webm", ".mkv", ".wmv", ".m4v", ".flv"}),
+    beside=".txt",
+    subfolders=True,
+    spreads=True,
+    repeats="plays it too fast, or shows frames twice",
+    images=_STILL,
+    hides=True,
+    settings="ai-toolkit",
+)
+AI_TOOLKIT_AUDIO = replace(
+    AI_TOOLKIT, mute=_PICTURE_ONLY, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
+)
+DIFFUSION_PIPE = Loader(
+    broken="leaves it out",
+    short="leaves it out, or puts it in a shorter bucket",
+    videos=MUSUBI.videos | {".gif", ".ts", ".3gp"},
+    beside=".txt",
+    repeats=_TWICE,
+    counts_time=True,
+    images=f"{_STILL} if it has a caption and a bucket",
+    skips=frozenset({".txt", ".npz", ".json", ".parquet", ".bak", ".db"}),
+    all_captions="captions.json",
+    settings="diffusion-pipe",
+)
+DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=_PICTURE_ONLY, short_sound="adds silence")
 ANY = Loader(
     broken="may stop or leave it out",
     short="may leave it out or use fewer frames",

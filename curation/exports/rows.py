@@ -98,7 +98,7 @@ def _with_caption(video: Path, shown: str, target: Target) -> Row:
     loader, path = target.loader, video.with_suffix(target.loader.beside)
     cells: dict[str, Any] = {"video": str(video)}
     if target.together:
-        parts: tuple[Part, ...] = ("reference", "sound")
+        parts: tuple[Part, ...] = ("reference", "sound", "points")
         for part in parts:
             other = video.with_name(Path(target.file(part, video.stem)).name)
             cells[part] = str(other) if other.exists() else None

@@ -6,15 +6,23 @@ one that is too short is dropped or shortened without a message.
 
 import json
 import shlex
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
+from faceloom.curation.exports import _recipes, _sizes
+from faceloom.curation.exports._sizes import Size as Size
 from faceloom.curation.exports.loaders import (
+    AI_TOOLKIT,
+    AI_TOOLKIT_AUDIO,
     ANY,
     DIFFSYNTH,
+    DIFFUSION_PIPE,
+    DIFFUSION_PIPE_AUDIO,
+    LTX2,
     MUSUBI,
+    MUSUBI_H3,
     NEMO,
     NEMO_TRIPLETS,
     VIDEOX,
@@ -26,11 +34,12 @@ from faceloom.errors import UserError
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.shards.storage import write_atomic
 
-Part = Literal["video", "caption", "face", "pose", "reference", "sound", "driver", "driver_caption"]
+Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption"]
 """What a model reads of a clip.
 
 - ``face``: a video of the face alone, 512×512
-- ``pose``: a video of the body's pose. Nobody has measured it, so it is null, or else :data:`BLACK` for all clips
+- ``pose``: a video of the skeleton. Without :attr:`Target.skeleton` it is null, or else :data:`BLACK` for all clips
+- ``points``: the skeleton's points, as a NumPy file
 - ``reference``: a picture of the person, from another sample of the clip if there is one
 - ``sound``: mono at 16 kHz
 - ``driver``: a video of somebody else who moves in the same way at the same time
@@ -46,13 +55,9 @@ SAMPLE_S = 4.0
 """Time between the first and the last frame of a whole sample."""
 MOST_FRAMES = 81
 """The most frames that Wan's models are usually trained on."""
-
-Size = tuple[int, int]
-"""Width and height in px."""
-_WAN_SIZES: Mapping[str, tuple[Size, ...]] = {
-    "480p": ((832, 480), (480, 832), (624, 624)),
-    "720p": ((1280, 720), (720, 1280), (960, 960)),
-}
+_LONGEST_S = 9.9
+"""Time between the first and the last frame of the longest clip that can be exported."""
+_SAMPLE_SIZE = WIDTH, HEIGHT
 
 
 @dataclass(frozen=True)
@@ -67,24 +72,24 @@ class Target:
     columns: Mapping[str, Part]
     """The columns of the trainer's list, and what each holds. Without a list, names for messages."""
     arguments: str = ""
-    """Arguments of the trainer for this data, with ``{out}`` and ``{frames}``."""
+    """Arguments of the trainer for this data, with ``{out}`` and ``{frames}``; see :meth:`printed` for other sizes."""
     nullable: frozenset[str] = frozenset()
     """Columns that may be null, or whose file may be missing."""
     listing: str = "metadata.json"
     """Name of the trainer's list, if it reads one."""
     settings: str | None = None
-    """Content of ``dataset.toml``, with ``{videos}``, ``{cache}`` and ``{frames}``."""
+    """Content of ``dataset.toml`` for clips of the samples' size, with ``{videos}``, ``{cache}`` and ``{frames}``."""
     delay: int = 0
     """How many frames after the video its face and its sound begin, because the trainer pairs them so."""
     remainder: int | None = 1
-    """Of the number of trained frames, divided by four. None if any number will do."""
+    """Of the number of trained frames, divided by :attr:`step`. None if any number will do."""
     trains_middle: bool = False
     """Whether only the middle four fifths of a video are trained on."""
     together: bool = False
     """Whether all files of a clip lie side by side, and the caption's file also says where the clip comes from."""
     optional: Mapping[str, Part] = field(default_factory=dict)
     """Columns that the model can do without. Exports leave them out, and lists that have them are checked with them."""
-    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: _WAN_SIZES)
+    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: _sizes.WAN)
     """The model's own sizes, by the name that ``--size`` takes: landscape, upright and square."""
     takes_samples: bool = True
     """Whether an export without ``--size`` has the samples' 720×480. If not, it has the first of ``sizes``."""
@@ -94,36 +99,111 @@ class Target:
     """How the model's prompts quote what is said; None if they do not."""
     skeleton: bool = True
     """False for an export that a released version began: it goes on without skeletons."""
+    multiple: int = 16
+    """What width and height must be multiples of."""
+    step: int = 4
+    """Frames from one length that the model takes to the next."""
+    fewest: int = 1
+    most: int | None = None
+    """The fewest and the most frames that the trainer accepts."""
+    usual: int | None = None
+    """How many frames the model is usually trained on. None for Wan's, whose exports stop at :data:`MOST_FRAMES`."""
+    size_arguments: _recipes.SizeArguments | None = None
+    """Gives the arguments that name the sizes of the clips."""
+    sample_arguments: str = ""
+    """Those of :attr:`arguments` that they replace. Without any, they come last."""
+    recipe: _recipes.Recipe | None = None
+    """Gives the trainer's configuration files."""
+    caches: tuple[str, ...] = ()
+    """Folders of the export that the trainer fills with latents, in files whose names begin with the clip's id."""
+    packed_caches: tuple[str, ...] = ()
+    """The same where the latents of many clips share a file."""
 
     @property
     def hears(self) -> bool:
         """Whether the model is trained on audio."""
         return not self.together and (self.track is not None or "sound" in self.parts)
 
+    @property
+    def pose_delay(self) -> int:
+        """How many frames after the video its pose video begins. Each trainer pairs it as it does face and sound."""
+        return self.delay
+
     def sizes_of(self, given: str) -> tuple[Size, ...]:
-        """The sizes that ``--size`` names. Raises :class:`UserError` if the model cannot take one."""
-        if given not in self.sizes:
-            raise UserError(f"--size {given}: choose {' or '.join(self.sizes)}")
-        return self.sizes[given]
+        """The sizes that ``--size`` names: ``480p``, ``720p``, ``WxH``, or several with commas between them.
+
+        Raises :class:`UserError` if the model cannot take one, or the trainer cannot take them together.
+        """
+        sizes = _sizes.parse_sizes(given, self.sizes, self.multiple)
+        if len(sizes) > 1 and self.loader.one_shape:
+            raise UserError(
+                f"--size {given}: this trainer takes one size for all clips, such as {_sizes.spelled(sizes[:1])}"
+            )
+        if len(sizes) > 1 and self.loader.own_buckets and _sizes.family(sizes, self.sizes) is None:
+            nearest = min(self.sizes.values(), key=lambda own: abs(_sizes.area(own[0]) - _sizes.area(sizes[0])))
+            raise UserError(
+                f"--size {given}: this trainer would crop these to buckets of its own; give one size, or some of "
+                f"{_sizes.spelled(nearest)}"
+            )
+        return sizes
 
     def refuse_length(self, frames: int) -> None:
-        """Raise :class:`UserError` if the model cannot be trained on so many frames."""
-        if not self.takes(frames):
-            raise UserError(f"--frames {frames}: the model takes {self.lengths}")
+        """Raise :class:`UserError` if the model cannot be trained on so many frames, or if no clip can be so long."""
+        numbers = self._numbers(_LONGEST_S)
+        if frames in numbers:
+            return
+        nearest = [number for number in numbers if number < frames][-1:] + [n for n in numbers if n > frames][:1]
+        why = f"the model takes {self.lengths}"
+        if self.takes(frames):
+            why = f"a clip lasts at most {_LONGEST_S:g} s"
+            if self.usual is None and self.remainder is not None:
+                why = f"the model is trained on at most {numbers[-1]} frames"
+        are = "are" if nearest[1:] else "is"
+        raise UserError(f"--frames {frames}: {why}; the nearest {are} {' and '.join(map(str, nearest))}")
 
     def printed(self, out: Path, frames: int, sizes: Collection[Size]) -> str:
         """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
-        return self.arguments.format(out=shlex.quote(str(out.absolute())), frames=frames)
+        text = self.arguments
+        if self.size_arguments and not self._as_samples(sizes):
+            own = self.size_arguments(self._contents(out, frames, sizes))
+            text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
+        return text.format(out=shlex.quote(str(out.absolute())), frames=frames)
+
+    def notes(self, out: Path, sizes: Collection[Size]) -> list[str]:
+        """What the user must do besides passing the :meth:`printed` arguments."""
+        if self.loader == DIFFSYNTH and len(set(sizes)) > 1:
+            return ["delete --height and --width from the trainer's script, or it crops all clips to that size"]
+        if self.size_arguments is _recipes.videox_sizes and len(set(sizes)) > 1:
+            return ["delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"]
+        if self.size_arguments is _recipes.nemo_sizes and len(set(sizes)) > 1:
+            return ["leave out --resolution_preset, which the trainer refuses together with --max_pixels"]
+        if self.recipe is _recipes.ltx2:
+            return [
+                f"the arguments are for process_dataset.py; then set the weights in {out / _recipes.TRAIN_YAML}, and train"
+            ]
+        if isinstance(self.recipe, _recipes.DiffusionPipe):
+            return [f"set the paths of the weights in {out / _recipes.TRAIN_TOML}"]
+        return []
+
+    def _as_samples(self, sizes: Collection[Size]) -> bool:
+        return self.takes_samples and set(sizes) <= {_SAMPLE_SIZE}
+
+    def _contents(self, out: Path, frames: int, sizes: Collection[Size]) -> _recipes.Contents:
+        # An export without clips still gets valid files.
+        present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
+        family = _sizes.family(present, self.sizes) or present
+        return _recipes.Contents(out.absolute(), out.absolute() / self.folder, frames, self.fps, present, family)
 
     @property
     def parts(self) -> frozenset[Part]:
         """What the model reads."""
-        return frozenset(self.columns.values())
+        return frozenset(part for part in self.columns.values() if self.skeleton or part != "points")
 
     @property
     def black(self) -> bool:
         """Whether :data:`BLACK` stands for the poses of all clips."""
-        return any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
+        needed = any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
+        return needed and not self.skeleton
 
     @property
     def paired(self) -> bool:
@@ -133,12 +213,13 @@ class Target:
     @property
     def folders(self) -> frozenset[str]:
         """Where the workers write."""
-        written = self.parts - {"pose", "driver_caption"}
+        written = self.parts - ({"driver_caption"} if self.skeleton else {"pose", "driver_caption"})
         return frozenset(str(Path(self.file(part, "")).parent) for part in written)
 
     def file(self, part: Part, clip_id: str) -> str:
         """The path in the export of a clip's file."""
-        endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg", "sound": ".wav"}
+        endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
+        endings |= {"sound": ".wav", "points": ".npy"}
         beside = self.together or part in ("video", "caption")
         return f"{self.folder if beside else part}/{clip_id}{endings.get(part, '.mp4')}"
 
@@ -146,7 +227,7 @@ class Target:
         """The row of a clip in the trainer's list."""
 
         def cell(column: str, part: Part) -> str | None:
-            if part == "pose":
+            if part == "pose" and not self.skeleton:
                 return None if column in self.nullable else BLACK
             return {"caption": caption, "driver_caption": CAPTION}.get(part) or self.file(part, clip_id)
 
@@ -158,33 +239,36 @@ class Target:
 
     def takes(self, frames: int) -> bool:
         """Whether the model can be trained on so many frames."""
-        return self.remainder is None or frames % 4 == self.remainder
+        in_range = self.fewest <= frames <= (self.most or frames)
+        return in_range and (self.remainder is None or frames % self.step == self.remainder)
 
     @property
     def lengths(self) -> str:
         """What :meth:`takes` allows, in words."""
-        return {None: "any number of", 0: "4n", 1: "4n + 1"}[self.remainder] + " frames"
+        if self.remainder is None:
+            return "any number of frames"
+        limits = f" from {self.fewest} to {self.most}" if self.most else f" from {self.fewest}" * (self.fewest > 1)
+        return f"{self.step}n{f' + {self.remainder}' * bool(self.remainder)} frames{limits}"
 
     @property
     def most_frames(self) -> int:
-        """The largest number of frames that a whole sample lets the model train on."""
+        """The largest number of frames that a whole sample lets the model train on; 0 if it needs more."""
         return self.frames_in(SAMPLE_S)
 
     def frames_in(self, seconds: float) -> int:
         """The same for a video whose last frame is shown so long after its first."""
-        longest = int(seconds * self.fps) + 1
-        if self.remainder is None:
-            return longest
-        return max(number for number in self._numbers if self.written(number) <= longest)
+        return max(self._numbers(seconds), default=0)
 
     @property
     def usual_frames(self) -> int:
         """How many frames the model is usually trained on."""
-        return self.most_frames if self.remainder is None else max(self._numbers)
+        return self.usual or self.frames_in(SAMPLE_S if self.remainder is None else _LONGEST_S)
 
-    @property
-    def _numbers(self) -> range:
-        return range(self.remainder or 0, MOST_FRAMES + 1, 4)
+    def _numbers(self, seconds: float) -> list[int]:
+        """The numbers of frames that can be exported from so long a video, in order."""
+        longest = int(seconds * self.fps) + 1
+        last = MOST_FRAMES if self.usual is None and self.remainder is not None else longest
+        return [number for number in range(last + 1) if self.takes(number) and self.written(number) <= longest]
 
 
 _MUSUBI = f"""\
@@ -211,6 +295,31 @@ _VIDEOX = (
 
 _VIDEO_AND_TEXT: Mapping[str, Part] = {"video": "video", "caption": "caption"}
 _VIDEOX_COLUMNS: Mapping[str, Part] = {"file_path": "video", "text": "caption"}
+_VIDEOX_SIZES: Mapping[str, Any] = {
+    "sizes": _sizes.VIDEOX,
+    "arguments": _VIDEOX,
+    "size_arguments": _recipes.videox_sizes,
+}
+_DIFFSYNTH_SIZES: Mapping[str, Any] = {
+    "size_arguments": _recipes.diffsynth_sizes,
+    "sample_arguments": f"--width {WIDTH} --height {HEIGHT}",
+}
+
+# A row of the flat layout is a model, and what a trainer adds to it.
+_WAN = Target(ANY, fps=16, folder="videos", columns=_VIDEO_AND_TEXT, takes_samples=False, fewest=5)
+_BY_32 = replace(_WAN, fps=24, sizes=_sizes.BY_32, multiple=32)
+_LTX2 = replace(_BY_32, step=8, fewest=9, usual=121, track=(48_000, 2), speech="ltx2")
+_H3 = replace(_BY_32, step=17, remainder=5, usual=124, track=(32_000, 2), speech="h3")
+_BY_MUSUBI: Mapping[str, Any] = {
+    "recipe": _recipes.musubi,
+    "arguments": "--dataset_config {out}/dataset.toml",
+    "caches": ("cache",),
+}
+_BY_AI_TOOLKIT: Mapping[str, Any] = {
+    "arguments": "{out}/train.yaml",
+    "caches": ("videos/_latent_cache", "videos/_t_e_cache"),
+}
+_DIFFUSION_PIPE = "--config {out}/train.toml"
 
 TARGETS: Mapping[str, Target] = {
     "diffsynth": Target(
@@ -219,6 +328,7 @@ TARGETS: Mapping[str, Target] = {
         folder="video",
         columns={"video": "video", "prompt": "caption"},
         arguments=_DIFFSYNTH.format(files="video", inputs="input_image"),
+        **_DIFFSYNTH_SIZES,
     ),
     "diffsynth:animate1": Target(
         loader=DIFFSYNTH,
@@ -235,6 +345,7 @@ TARGETS: Mapping[str, Target] = {
             files="video,animate_pose_video,animate_face_video",
             inputs="input_image,animate_pose_video,animate_face_video",
         ),
+        **_DIFFSYNTH_SIZES,
     ),
     "diffsynth:s2v": Target(
         loader=DIFFSYNTH,
@@ -245,6 +356,7 @@ TARGETS: Mapping[str, Target] = {
         optional={"s2v_pose_video": "pose"},
         delay=1,
         arguments=_DIFFSYNTH.format(files="video,input_audio", inputs="input_image,input_audio"),
+        **_DIFFSYNTH_SIZES,
     ),
     "diffsynth:animate2": Target(
         loader=DIFFSYNTH,
@@ -261,8 +373,17 @@ TARGETS: Mapping[str, Target] = {
             files="video,animate2_reference_image,animate2_reference_video",
             inputs="animate2_reference_image,animate2_reference_video,animate2_prompt_ref",
         ),
+        **_DIFFSYNTH_SIZES,
     ),
-    "videox-fun": Target(loader=VIDEOX, fps=16, folder="train", columns=_VIDEOX_COLUMNS, arguments=_VIDEOX),
+    "videox-fun": Target(
+        loader=VIDEOX,
+        fps=16,
+        folder="train",
+        columns=_VIDEOX_COLUMNS,
+        sizes=_sizes.VIDEOX,
+        arguments=_VIDEOX,
+        size_arguments=_recipes.videox_image_sizes,
+    ),
     "videox-fun:animate": Target(
         loader=VIDEOX_CONTROLLED,
         fps=30,
@@ -275,7 +396,7 @@ TARGETS: Mapping[str, Target] = {
         },
         nullable=frozenset({"control_file_path", "face_file_path"}),
         trains_middle=True,
-        arguments=_VIDEOX,
+        **_VIDEOX_SIZES,
     ),
     "videox-fun:s2v": Target(
         loader=VIDEOX_SPEECH,
@@ -283,7 +404,7 @@ TARGETS: Mapping[str, Target] = {
         folder="train",
         columns={**_VIDEOX_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
-        arguments=_VIDEOX,
+        **_VIDEOX_SIZES,
     ),
     "nemo": Target(
         loader=NEMO,
@@ -291,6 +412,7 @@ TARGETS: Mapping[str, Target] = {
         folder="videos",
         columns=_VIDEO_AND_TEXT,
         arguments="--video_dir {out}/videos --caption_format sidecar --target_frames {frames}",
+        size_arguments=_recipes.nemo_sizes,
     ),
     "nemo:wan-animate2": Target(
         loader=NEMO_TRIPLETS,
@@ -304,6 +426,9 @@ TARGETS: Mapping[str, Target] = {
         },
         listing="triplets.jsonl",
         arguments="--manifest {out}/triplets.jsonl --num_frames {frames} --fps 24 --resolution_preset 512p",
+        sizes={name: sizes[:1] for name, sizes in _sizes.WAN.items()},
+        size_arguments=_recipes.nemo_triplet_sizes,
+        sample_arguments="--resolution_preset 512p",
     ),
     "musubi": Target(
         loader=MUSUBI,
@@ -311,14 +436,50 @@ TARGETS: Mapping[str, Target] = {
         folder="videos",
         columns=_VIDEO_AND_TEXT,
         settings=_MUSUBI,
-        arguments="--dataset_config {out}/dataset.toml",
+        **_BY_MUSUBI,
+    ),
+    "musubi:h3": replace(_H3, loader=MUSUBI_H3, fewest=124, most=345, **_BY_MUSUBI),
+    "ltx2": replace(
+        _LTX2,
+        loader=LTX2,
+        listing="dataset.json",
+        arguments="{out}/dataset.json",
+        size_arguments=_recipes.ltx2_sizes,
+        recipe=_recipes.ltx2,
+        caches=tuple(
+            f"{_recipes.LTX2_CACHE}/{kind}/videos"
+            for kind in ("latents", "audio_latents", "conditions", "decoded_videos")
+        ),
+    ),
+    "ai-toolkit": replace(_WAN, loader=AI_TOOLKIT, recipe=_recipes.AI_TOOLKIT_WAN, **_BY_AI_TOOLKIT),
+    "ai-toolkit:ltx2": replace(_LTX2, loader=AI_TOOLKIT_AUDIO, recipe=_recipes.AI_TOOLKIT_LTX2, **_BY_AI_TOOLKIT),
+    "ai-toolkit:h3": replace(_H3, loader=AI_TOOLKIT_AUDIO, recipe=_recipes.AI_TOOLKIT_H3, **_BY_AI_TOOLKIT),
+    "diffusion-pipe": replace(
+        _WAN,
+        loader=DIFFUSION_PIPE,
+        arguments=_DIFFUSION_PIPE,
+        recipe=_recipes.DIFFUSION_PIPE_WAN,
+        packed_caches=("videos/cache",),
+    ),
+    "diffusion-pipe:h3": replace(
+        _H3,
+        loader=DIFFUSION_PIPE_AUDIO,
+        # It rounds down to whole chunks of the VAE, and would cut off the last words of the model's own 17n + 5.
+        remainder=0,
+        fewest=17,
+        usual=136,
+        arguments=_DIFFUSION_PIPE,
+        recipe=_recipes.DIFFUSION_PIPE_H3,
+        packed_caches=("videos/cache",),
     ),
     "folder": Target(
         loader=ANY,
         fps=24,
         folder="clips",
-        columns={**_VIDEO_AND_TEXT, "reference": "reference", "sound": "sound"},
-        nullable=frozenset({"reference", "sound"}),
+        columns={**_VIDEO_AND_TEXT, "reference": "reference", "sound": "sound", "points": "points"},
+        nullable=frozenset({"reference", "sound", "points"}),
+        track=(48_000, 2),
+        multiple=2,
         remainder=None,
         together=True,
     ),
@@ -346,23 +507,43 @@ def write_lists(
 ) -> None:
     """Write the files of the export that name its videos. ``clips`` yields id and prompt of each.
 
-    ``sizes`` has the size of each by its id; without it, all are 720×480.
+    ``sizes`` has the size of each by its id; without it, all are 720×480. A configuration that the user has edited stays.
     """
+    present: set[Size] = set()
+
+    def rows() -> Iterator[dict[str, Any]]:
+        for clip_id, caption in clips:
+            row = target.row(clip_id, caption)
+            if sizes:
+                present.add(sizes[clip_id])
+                if "width" in target.loader.constants:
+                    row["width"], row["height"] = sizes[clip_id]
+            yield row
+
     if target.loader.lists:
         in_lines = target.listing.endswith(".jsonl")
 
         def write(stream: Any) -> None:
             stream.write(b"" if in_lines else b"[")
             before = b"" if in_lines else b"\n"
-            for clip_id, caption in clips:
-                stream.write(before + json.dumps(target.row(clip_id, caption), ensure_ascii=False).encode())
+            for row in rows():
+                stream.write(before + json.dumps(row, ensure_ascii=False).encode())
                 before = b"\n" if in_lines else b",\n"
             stream.write(b"\n" if in_lines else b"\n]\n")
 
         write_atomic(out / target.listing, write)
-    if target.settings is not None:
+    elif sizes:
+        present.update(sizes[clip_id] for clip_id, _ in clips)
+    if target.settings is not None and target._as_samples(present):
         places = {"videos": _toml(out / target.folder), "cache": _toml(out / "cache")}
         write_atomic(out / "dataset.toml", target.settings.format(**places, frames=frames).encode())
+    elif target.recipe is not None:
+        for name, text in target.recipe(target._contents(out, frames, present)).items():
+            # dataset.toml only describes the clips, so it must follow them. The others name the user's weights.
+            if name == _recipes.DATASET:
+                write_atomic(out / name, text.encode())
+            else:
+                _recipes.write_settings(out / name, text)
 
 
 def _toml(path: Path) -> str:

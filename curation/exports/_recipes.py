@@ -1,0 +1,306 @@
+"""What tells a trainer to take an export as it is: its arguments, and its configuration files.
+
+The buckets are the sizes of the clips, so that none is cropped, scaled or dropped. The settings of the training itself are a
+start for a LoRA. Captions are in none of these files.
+"""
+
+import math
+import zlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from faceloom.curation.exports._sizes import Size, area
+from faceloom.shards.storage import write_atomic
+
+
+@dataclass(frozen=True)
+class Contents:
+    """What an export holds."""
+
+    out: Path
+    """Absolute."""
+    videos: Path
+    frames: int
+    fps: int
+    sizes: tuple[Size, ...]
+    """At least one."""
+    family: tuple[Size, ...]
+    """The model's own three sizes if ``sizes`` are among them, or else ``sizes``."""
+
+
+SizeArguments = Callable[[Contents], str]
+Recipe = Callable[[Contents], Mapping[str, str]]
+"""Gives the text of each configuration file by its name."""
+
+DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
+LTX2_CACHE = ".precomputed"
+
+
+def write_settings(path: Path, text: str) -> None:
+    """Write a configuration file, unless the user has edited it. Its first line has the checksum that tells."""
+
+    def heading(body: bytes) -> bytes:
+        return f"# Written by Faceloom ({zlib.crc32(body):08x}). Once you edit this file, it is left alone.".encode()
+
+    if path.exists():
+        first, _, body = path.read_bytes().partition(b"\n")
+        if first != heading(body):
+            return
+    write_atomic(path, heading(text.encode()) + b"\n" + text.encode())
+
+
+def _quoted(path: Path) -> str:
+    """A string of TOML and of YAML. ``$`` is escaped because ai-toolkit expands variables before it parses."""
+    escapes = {"\\": "\\\\", '"': '\\"', "$": "\\u0024"}
+
+    def escaped(letter: str) -> str:
+        if letter.isprintable():
+            return escapes.get(letter, letter)
+        return f"\\u{ord(letter):04x}" if ord(letter) <= 0xFFFF else f"\\U{ord(letter):08x}"
+
+    return f'"{"".join(map(escaped, str(path)))}"'
+
+
+def diffsynth_sizes(export: Contents) -> str:
+    """Without a fixed size, DiffSynth-Studio keeps that of each video, up to ``max_pixels``."""
+    (width, height), *others = export.sizes
+    return f"--max_pixels {max(map(area, export.sizes))}" if others else f"--width {width} --height {height}"
+
+
+def videox_sizes(export: Contents) -> str:
+    """Its buckets scale with ``video_sample_size``, and it takes fewer frames if ``token_sample_size`` is smaller."""
+    (width, height), *others = export.sizes
+    if not others:
+        return f"--fix_sample_size {height} {width}"
+    side = export.family[-1][0]
+    return f"--video_sample_size={side} --token_sample_size={side}"
+
+
+def videox_image_sizes(export: Contents) -> str:
+    """For the script that also trains on images: it draws each video's size from up to that of images."""
+    return videox_sizes(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
+
+
+def nemo_sizes(export: Contents) -> str:
+    """With the area of Wan's landscape size, NeMo's buckets include Wan's three."""
+    (width, height), *others = export.sizes
+    return f"--max_pixels {area(export.family[0])}" if others else f"--width {width} --height {height}"
+
+
+def nemo_triplet_sizes(export: Contents) -> str:
+    """It scales the one shape to this area and rounds down. One more pixel keeps a float's error from costing 16."""
+    return f"--max_pixels {area(export.sizes[0]) + 1}"
+
+
+def ltx2_sizes(export: Contents) -> str:
+    """A bucket for each size."""
+    return f"--resolution-buckets '{';'.join(f'{width}x{height}x{export.frames}' for width, height in export.sizes)}'"
+
+
+def musubi(export: Contents) -> Mapping[str, str]:
+    """With ``bucket_no_upscale``, a video that is no larger than ``resolution`` is its own bucket."""
+    return {
+        DATASET: f"""\
+[general]
+resolution = {list(max(export.sizes, key=area))}
+caption_extension = ".txt"
+batch_size = 1
+enable_bucket = true
+bucket_no_upscale = true
+
+[[datasets]]
+video_directory = {_quoted(export.videos)}
+cache_directory = {_quoted(export.out / "cache")}
+target_frames = [{export.frames}]
+frame_extraction = "head"
+"""
+    }
+
+
+def ltx2(export: Contents) -> Mapping[str, str]:
+    """Video and audio from a text, and half of the time from the first frame."""
+    return {
+        TRAIN_YAML: f"""\
+model:
+  # Set these two to your weights.
+  model_path: models/ltx-2.safetensors
+  text_encoder_path: models/gemma
+  training_mode: lora
+lora:
+  rank: 32
+  alpha: 32
+  target_modules: [to_k, to_q, to_v, to_out.0]
+training_strategy:
+  name: flexible
+  video:
+    is_generated: true
+    latents_dir: latents
+    conditions:
+      - {{type: first_frame, probability: 0.5}}
+  audio:
+    is_generated: true
+    latents_dir: audio_latents
+optimization:
+  learning_rate: 0.0001
+  steps: 2000
+  batch_size: 1  # clips of several sizes cannot share a batch
+  enable_gradient_checkpointing: true
+acceleration:
+  mixed_precision_mode: bf16
+data:
+  preprocessed_data_root: {_quoted(export.out / LTX2_CACHE)}
+validation:
+  interval: null  # add samples to turn it on
+  video_dims: {[*export.sizes[0], export.frames]}
+  frame_rate: {export.fps}
+checkpoints:
+  interval: 250
+output_dir: outputs/faces
+"""
+    }
+
+
+@dataclass(frozen=True)
+class AiToolkit:
+    """A recipe for ai-toolkit. ``model``, ``train`` and ``network`` are lines of YAML for these sections."""
+
+    model: tuple[str, ...]
+    train: tuple[str, ...]
+    network: tuple[str, ...] = ("linear: 32", "linear_alpha: 32")
+    audio: bool = True
+
+    def __call__(self, export: Contents) -> Mapping[str, str]:
+        """It never enlarges, so each video that has at most ``resolution`` squared pixels is its own bucket."""
+        network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
+        return {
+            TRAIN_YAML: f"""\
+job: extension
+config:
+  name: faces
+  process:
+    - type: sd_trainer
+      training_folder: output
+      device: cuda:0
+      datasets:
+        - folder_path: {_quoted(export.videos)}
+          caption_ext: txt
+          resolution: {math.isqrt(max(map(area, export.sizes)) - 1) + 1}
+          num_frames: {export.frames}
+          fps: {export.fps}
+          do_audio: {str(self.audio).lower()}
+          cache_latents_to_disk: true
+      network:
+        type: lora
+        {network}
+      save:
+        dtype: bf16
+        save_every: 250
+      train:
+        batch_size: 1
+        steps: 2000
+        lr: 0.0001
+        optimizer: adamw8bit
+        dtype: bf16
+        noise_scheduler: flowmatch
+        gradient_checkpointing: true
+        cache_text_embeddings: true
+        disable_sampling: true
+        {train}
+      model:
+        quantize: true
+        quantize_te: true
+        low_vram: true
+        {model}
+"""
+        }
+
+
+AI_TOOLKIT_WAN = AiToolkit(
+    model=(
+        "arch: wan22_14b",
+        "name_or_path: ai-toolkit/Wan2.2-T2V-A14B-Diffusers-bf16",
+        "model_kwargs: {train_high_noise: true, train_low_noise: true}",
+    ),
+    train=("timestep_type: linear", "switch_boundary_every: 10"),
+    audio=False,
+)
+AI_TOOLKIT_LTX2 = AiToolkit(
+    model=("arch: ltx2.3", "name_or_path: Lightricks/LTX-2.3/ltx-2.3-22b-dev.safetensors"),
+    train=("timestep_type: weighted",),
+)
+AI_TOOLKIT_H3 = AiToolkit(
+    model=(
+        "arch: minimax_h3",
+        "name_or_path: Comfy-Org/MiniMax-H3",
+        "qtype: convrot8",
+        "qtype_te: nvfp4",
+        "assistant_lora_path: ostris/minimax_h3_training_adapter/minimax_h3_training_adapter_v1.safetensors",
+    ),
+    train=("timestep_type: shift", "do_guidance_loss: true", "guidance_loss_target: 3.5"),
+    network=("linear: 16", "linear_alpha: 16", "network_kwargs: {ignore_if_contains: [adaln_proj]}"),
+)
+
+
+@dataclass(frozen=True)
+class DiffusionPipe:
+    """A recipe for diffusion-pipe. ``model`` is that section of its TOML."""
+
+    model: str
+
+    def __call__(self, export: Contents) -> Mapping[str, str]:
+        """The dataset's file, and that of the training, which names it."""
+        return {
+            DATASET: f"""\
+size_buckets = {[[*size, export.frames] for size in export.sizes]}
+
+[[directory]]
+path = {_quoted(export.videos)}
+num_repeats = 1
+""",
+            TRAIN_TOML: f"""\
+dataset = {_quoted(export.out / DATASET)}
+output_dir = "output"
+epochs = 20
+save_every_n_epochs = 5
+# Each bucket is cut to whole batches: GPUs × these two. Larger ones drop clips.
+micro_batch_size_per_gpu = 1
+gradient_accumulation_steps = 1
+pipeline_stages = 1
+gradient_clipping = 1.0
+activation_checkpointing = true
+
+# Set the paths to your weights.
+[model]
+dtype = "bfloat16"
+{self.model}
+[adapter]
+type = "lora"
+rank = 32
+dtype = "bfloat16"
+
+[optimizer]
+type = "adamw_optimi"
+lr = 0.0001
+""",
+        }
+
+
+DIFFUSION_PIPE_WAN = DiffusionPipe("""\
+type = "wan"
+ckpt_path = "models/Wan2.2-T2V-A14B"
+transformer_path = "models/Wan2.2-T2V-A14B/low_noise_model"
+transformer_dtype = "float8"
+min_t = 0.0
+max_t = 0.875
+""")
+DIFFUSION_PIPE_H3 = DiffusionPipe("""\
+type = "minimax_h3"
+diffusion_model = "models/minimax_h3_fl2va_pruned_int8_convrot.safetensors"
+vae = "models/minimax_h3_video_vae_fp16.safetensors"
+audio_vae = "models/minimax_h3_audio_vae_fp32.safetensors"
+text_encoders = [{path = "models/qwen3vl_32b_minimax_h3_int8_convrot.safetensors", type = "minimax"}]
+timestep_sample_method = "uniform"
+shift = 8
+cfg = 4
+""")
