@@ -7,7 +7,7 @@ The fragment is the last file written for a block, so its presence commits the b
 to run. What a run cost is stored apart, in ``telemetry/``.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -87,6 +87,8 @@ class Decision:
     """How often fetching the source was retried. Used for metrics; not in any file."""
     traceback: str | None = None
     """Where the clip failed. Used for the log; not in any file of the dataset."""
+    texts: Mapping[str, str] = field(default_factory=dict)
+    """What measures have returned as text, by column."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -105,20 +107,27 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         **decision.statistics,
         "leap_marks": decision.leap_marks,
         "text_boxes": decision.text_boxes,
+        **decision.texts,
     }
 
 
 def write_fragment(
-    root: Path, part: int, decisions: Sequence[Decision], run: str, own: Sequence[Statistic] = ()
+    root: Path,
+    part: int,
+    decisions: Sequence[Decision],
+    run: str,
+    own: Sequence[Statistic] = (),
+    texts: Mapping[str, str] | None = None,
 ) -> None:
     """Write the ledger fragment of block ``part``, whole or not at all. This commits the block.
 
     ``run`` is the configuration fingerprint of the run. A resumed run refuses fragments that have another one. ``own``
-    are the statistics of added measures, which become the last columns.
+    are the statistics of added measures, which become the last columns but for their ``texts`` (meaning by column).
     """
     positions = iter(range(len(decisions)))
     rows = [row(d, next(positions) if isinstance(d.outcome, Kept) else None) for d in decisions]
-    schema = pa.schema([*SCHEMA, *statistic_fields(own)], {"rows": str(len(rows)), "run": run})
+    strings = [pa.field(name, pa.string(), metadata={"meaning": meaning}) for name, meaning in (texts or {}).items()]
+    schema = pa.schema([*SCHEMA, *statistic_fields(own), *strings], {"rows": str(len(rows)), "run": run})
     write_table(ledger_path(root, part), pa.Table.from_pylist(rows, schema))
 
 

@@ -386,6 +386,7 @@ def _refuse_clashes(config: CurationConfig) -> None:
         *relations.COLUMNS,
         *captions.COLUMNS,
         *(statistic.name for statistic in own_statistics(config)),
+        *(name for declared in declarations(config) for name in declared.texts),
     ]
     for kind, names in (("rule", rules), ("column", columns)):
         if twice := [name for name, count in Counter(names).items() if count > 1]:
@@ -460,7 +461,7 @@ def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> N
         if name not in was or name not in given:
             how = "without" if name in given else "with"
             raise UserError(f"{out} was begun {how} the measure {name}; run {how} it, or choose another --out")
-        if changed := [part for part, value in given[name].items() if was[name].get(part) != value]:
+        if changed := [part for part in given[name] | was[name] if was[name].get(part) != given[name].get(part)]:
             raise UserError(
                 f"the measure {name} has changed since {out} was begun (its {' and '.join(changed)}); undo the change, or "
                 "choose another --out"

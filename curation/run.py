@@ -18,7 +18,7 @@ from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed, writ
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.curation.rules.statistics import Statistic, own_statistics
+from faceloom.curation.rules.statistics import Statistic, own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
 from faceloom.errors import UserError
 from faceloom.runtime.engine import Engine
@@ -162,7 +162,9 @@ class Runner:
         run = self._plan.record.config_fingerprint
         decisions, samples = _distinct(decisions, samples)
         root, config = str(self._plan.out.absolute()), self._plan.config
-        return _write_block.remote(root, block, decisions, samples, run, config.storage, own_statistics(config))
+        return _write_block.remote(
+            root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config)
+        )
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
@@ -254,6 +256,7 @@ def _write_block(
     run: str,
     storage: StorageConfig,
     own: Sequence[Statistic] = (),
+    texts: Mapping[str, str] | None = None,
 ) -> int:
     """Write the shard, the telemetry and, last, the ledger fragment of one block. Returns the size of the shard in bytes.
 
@@ -265,5 +268,5 @@ def _write_block(
         layer = write_layer(folder, part, BASE_LAYER, fields)
         write_telemetry(folder, part, decisions)
         write_signatures(folder, part, list(_signatures(decisions).items()))
-        write_fragment(folder, part, decisions, run, own)
+        write_fragment(folder, part, decisions, run, own, texts)
     return layer.bytes

@@ -148,6 +148,7 @@ class FaceWork:
                 decision,
                 statistics=statistics,
                 text_boxes=window.text_boxes,
+                texts=window.texts,
                 of_clip=manifest_clip.clip_id,
                 window=number,
             )
@@ -203,6 +204,7 @@ def _decision(clip: Clip, outcome: Outcome, findings: Findings, clock: StepClock
         leap_marks=findings.leap_marks,
         signature=findings.signature,
         text_boxes=findings.text_boxes,
+        texts=findings.texts,
         traceback=clock.traceback,
     )
 

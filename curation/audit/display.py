@@ -112,7 +112,7 @@ def _with_numbers(verdict: Verdict, config: CurationConfig | None) -> str:
 
 def story_as_json(story: Story) -> dict[str, Any]:
     """The whole story."""
-    return asdict(story)
+    return {name: value for name, value in asdict(story).items() if name != "texts" or value}
 
 
 def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
@@ -140,6 +140,8 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
             statistic = statistics_under(config)[name]
             measured.add_row(name, _plain(value), statistic.unit, statistic.meaning)
         yield measured
+    if story.texts:
+        yield _pairs("text", story.texts)
     if story.wall_s:
         cost = {stage: f"{wall:.3f} s, {story.cpu_s[stage]:.3f} s of CPU" for stage, wall in story.wall_s.items()}
         yield _pairs("cost", cost)

@@ -1,7 +1,7 @@
 """Everything a dataset knows about one clip: its source, every rule's verdict, its cost, and where its sample lies."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import isnan
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,7 @@ from faceloom.curation.audit.views import views
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
-from faceloom.curation.rules.statistics import statistics_under
+from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, tar_path
@@ -72,6 +72,8 @@ class Story:
     sample: tuple[Lies, ...]
     windows: tuple[Mapping[str, Any], ...]
     made_by: Mapping[str, Any]
+    texts: Mapping[str, str] = field(default_factory=dict)
+    """What measures have returned as text, by column."""
 
 
 def explain(dataset: Path, clip: str) -> Story:
@@ -107,6 +109,7 @@ def explain(dataset: Path, clip: str) -> Story:
             "manifest": record.manifest.sha256,
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
+        texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
     )
 
 

@@ -6,14 +6,14 @@ from collections.abc import Collection
 from pathlib import Path
 
 from faceloom.curation.ledger import read_fragments
-from faceloom.curation.measure._said import Transcript, Word
+from faceloom.curation.measure._said import LANGUAGE_COLUMN, WORDS_COLUMN, Transcript, Word
 from faceloom.errors import UserError
 from faceloom.shards._measures import find_measure, read_part
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
 __all__ = ["Transcript", "Word", "prompt", "transcripts"]
 
-_MEASURE, _LANGUAGE, _WORDS = "transcript", "transcript_language", "transcript_words"
+_MEASURE = "transcript"
 _CODES = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
     "bo:Tibetan br:Breton bs:Bosnian ca:Catalan cs:Czech cy:Welsh da:Danish de:German el:Greek en:English "
@@ -39,10 +39,10 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
 
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
     """
-    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", _LANGUAGE, _WORDS])
-    if _WORDS not in table.column_names:
+    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", LANGUAGE_COLUMN, WORDS_COLUMN])
+    if WORDS_COLUMN not in table.column_names:
         record = find_measure(dataset, _MEASURE)
-        if record is None or not {_LANGUAGE, _WORDS} <= {column.name for column in record.columns}:
+        if record is None or not {LANGUAGE_COLUMN, WORDS_COLUMN} <= {column.name for column in record.columns}:
             return {}
         if why := record.shortfall(DatasetRecord.load(dataset)):
             raise UserError(why)
@@ -51,12 +51,12 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
         table = read_part(dataset, record, part)
     wanted, found = set(clip_ids), {}
     for row in table.to_pylist():
-        if row["clip_id"] in wanted and row[_WORDS] is not None:
+        if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
             try:
-                found[row["clip_id"]] = Transcript.from_json(row.get(_LANGUAGE) or "", row[_WORDS])
+                found[row["clip_id"]] = Transcript.from_json(row.get(LANGUAGE_COLUMN) or "", row[WORDS_COLUMN])
             except (ValueError, TypeError) as error:
                 raise UserError(
-                    f"{dataset}: {_WORDS} of clip {row['clip_id']} is not as the measure {_MEASURE} writes it ({error})"
+                    f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure {_MEASURE} writes it ({error})"
                 ) from None
     return found
 

@@ -19,7 +19,10 @@ from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 
-READY = {"words": "faceloom.curation.measure.words:Words"}
+READY = {
+    "words": "faceloom.curation.measure.words:Words",
+    "transcript": "faceloom.curation.measure._transcript:Transcription",
+}
 """The measures that come with Faceloom and are off unless asked for, by name."""
 
 

@@ -9,20 +9,21 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Self
 
 import av
-from pydantic import BaseModel, ConfigDict, StringConstraints, ValidationError, model_validator
+from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError, model_validator
 from pydantic.alias_generators import to_snake
 
 from faceloom.config import Section, kind_of, load_tree
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.measure._code import Code, file_hashes, find, script_hash
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import Window
+from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.index import DamageError
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$", max_length=64)]
 _Key = Annotated[str, StringConstraints(pattern=r"^[A-Za-z]\w*(\.[A-Za-z]\w*)*$")]
+_LONGEST_TEXT = 1_000_000
 
 
 class MeasureError(Exception):
@@ -43,10 +44,13 @@ class Declaration(BaseModel):
     limits: tuple[Limit, ...]
     thresholds: dict[_Key, dict[str, str | bool | float]]
     """Kind and bounds of each setting that a limit reads, as :func:`faceloom.config.kind_of` gives them."""
+    text_columns: dict[_Name, str] = Field(default_factory=dict, exclude_if=lambda columns: not columns)
 
     @model_validator(mode="after")
     def _limits_fit(self) -> Self:
-        if not self.statistics:
+        if both := sorted(self.statistics.keys() & self.text_columns.keys()):
+            raise ValueError(f"{both[0]} is both a statistic and a text column; rename one of them")
+        if not self.statistics and not self.text_columns:
             raise ValueError('it has no statistics; declare them as: statistics = {"name": ("unit", "meaning")}')
         rules = [limit.rule for limit in self.limits]
         for limit in self.limits:
@@ -65,6 +69,11 @@ class Declaration(BaseModel):
     def column(self, name: str) -> str:
         """What the ledger calls one of its statistics or rules."""
         return f"{self.name}_{name}"
+
+    @property
+    def texts(self) -> dict[str, str]:
+        """The meaning of each of its text columns, by what the ledger calls it. Sorted, as a dataset records them."""
+        return {self.column(name): meaning for name, meaning in sorted(self.text_columns.items())}
 
     def key(self, setting: str) -> str:
         """What ``--set`` calls one of its settings."""
@@ -122,7 +131,17 @@ class Ready:
         return name_of(self.measure)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """The statistics that could be judged. Raises :class:`MeasureError`, unless footage or machine are to blame."""
+        """The statistics of :meth:`results`. A :class:`SourceWindow` gets the texts."""
+        numbers, texts = self.results(window)
+        if isinstance(window, SourceWindow):
+            window.texts.update(texts)
+        return numbers
+
+    def results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:
+        """The statistics that could be judged, and the texts that are not None, by column.
+
+        Raises :class:`MeasureError`, unless footage or machine are to blame.
+        """
         try:
             found = self.measure(window)
         except (Exception, SystemExit) as error:
@@ -130,12 +149,23 @@ class Ready:
             if of_others or isinstance(error, VideoError | DamageError | av.FFmpegError):
                 raise
             raise MeasureError(f"the measure {self.name} raised {type(error).__name__}: {error}") from error
-        declared = self.measure.statistics
+        declared = {**self.measure.statistics, **self.measure.text_columns}
         if not isinstance(found, Mapping) or found.keys() != declared.keys():
             told = f"the keys {list(found)}" if isinstance(found, Mapping) else f"a {type(found).__name__}"
             raise MeasureError(f"the measure {self.name} returned {told}, but must return the keys {list(declared)}")
-        numbers = {self.prefix + name: self._number(name, found[name]) for name in declared}
-        return {name: value for name, value in numbers.items() if not math.isnan(value)}
+        numbers = {self.prefix + name: self._number(name, found[name]) for name in self.measure.statistics}
+        known = [name for name in self.measure.text_columns if found[name] is not None]
+        texts = {self.prefix + name: self._text(name, found[name]) for name in known}
+        return {name: value for name, value in numbers.items() if not math.isnan(value)}, texts
+
+    def _text(self, name: str, value: Any) -> str:
+        if not isinstance(value, str):
+            raise MeasureError(f"the measure {self.name} returned a {type(value).__name__} as {name}, not a string")
+        if len(value) > _LONGEST_TEXT:
+            raise MeasureError(
+                f"the measure {self.name} returned {len(value):,} characters as {name}; at most {_LONGEST_TEXT:,} are stored"
+            )
+        return value.encode(errors="replace").decode()  # Parquet cannot hold a lone surrogate
 
     def _number(self, name: str, value: Any) -> float:
         if value is None:
@@ -173,6 +203,7 @@ class Own:
                 code=(*file_hashes(measure), *filter(None, [script_hash(measure)])),
                 weights=tuple(measure.weight_hashes()),
                 statistics=measure.statistics,
+                text_columns=measure.text_columns,
                 limits=tuple(measure.limits),
                 thresholds={limit.setting: _threshold(measure, limit.setting) for limit in measure.limits},
             )
@@ -232,4 +263,6 @@ def _problem(error: ValidationError) -> str:
         return first["msg"].removeprefix("Value error, ")
     if first["type"].startswith("string_") and first["type"] != "string_type":
         return f"the name {first['input']!r} must be of a-z, 0-9 and _, begin with a letter, and have at most 64 characters"
+    if first["loc"][0] == "text_columns":
+        return 'declare its text columns as: text_columns = {"name": "meaning"}'
     return 'declare its statistics as: statistics = {"name": ("unit", "meaning")}'

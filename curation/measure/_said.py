@@ -5,6 +5,7 @@ import math
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+LANGUAGE_COLUMN, WORDS_COLUMN = "transcript_language", "transcript_words"
 _SLACK_S = 0.25
 """How far a span may reach beyond what was transcribed: less than most words last."""
 
@@ -22,13 +23,14 @@ class Transcript:
     """What is said in the span ``span_s`` of a source's audio. Without words, nobody speaks.
 
     ``language`` is Whisper's code, such as ``en``; empty if it is not known. ``complete`` is False if a part of the span
-    was never transcribed, so that words may be missing.
+    was not transcribed, so that words may be missing. ``missed`` are spans with speech that Whisper could not make out.
     """
 
     language: str = ""
     words: tuple[Word, ...] = ()
     span_s: tuple[float, float] = (-math.inf, math.inf)
     complete: bool = True
+    missed: tuple[tuple[float, float], ...] = ()
 
     @property
     def text(self) -> str:
@@ -39,12 +41,19 @@ class Transcript:
         """The words of which at least half is heard from ``start_s`` to ``end_s``."""
         words = tuple(word for word in self.words if start_s <= (word.start_s + word.end_s) / 2 < end_s)
         covered = self.span_s[0] - _SLACK_S <= start_s and end_s <= self.span_s[1] + _SLACK_S
+        covered &= all(min(b, end_s) - max(a, start_s) <= _SLACK_S for a, b in self.missed)
         return replace(self, words=words, span_s=(start_s, end_s), complete=self.complete and covered)
 
     def to_json(self) -> str:
         """The value of the column ``transcript_words``. Times are rounded to milliseconds."""
         words = [{"word": w.text, "start_s": round(w.start_s, 3), "end_s": round(w.end_s, 3)} for w in self.words]
-        stored = {"start_s": round(self.span_s[0], 3), "end_s": round(self.span_s[1], 3), "words": words}
+        stored: dict[str, object] = {
+            "start_s": round(self.span_s[0], 3),
+            "end_s": round(self.span_s[1], 3),
+            "words": words,
+        }
+        if self.missed:
+            stored["missed"] = [[round(a, 3), round(b, 3)] for a, b in self.missed]
         return json.dumps(stored, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
     @classmethod
@@ -53,6 +62,7 @@ class Transcript:
         try:
             stored = json.loads(text)
             words = tuple(Word(str(w["word"]), float(w["start_s"]), float(w["end_s"])) for w in stored["words"])
-            return cls(language, words, (float(stored["start_s"]), float(stored["end_s"])))
+            missed = tuple((float(a), float(b)) for a, b in stored.get("missed", ()))
+            return cls(language, words, (float(stored["start_s"]), float(stored["end_s"])), missed=missed)
         except (KeyError, TypeError) as error:
             raise ValueError(f"{type(error).__name__}: {error}") from None

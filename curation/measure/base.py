@@ -56,6 +56,8 @@ class Measure(Section):
     """Raise it when results change although class and weights do not, for example with a new version of a library."""
     statistics: ClassVar[Mapping[str, tuple[str, str]]] = {}
     """The unit and the meaning of each statistic, by its name. The unit ``share`` is shown in percent."""
+    text_columns: ClassVar[Mapping[str, str]] = {}
+    """The meaning of each result that is text, by its name."""
     limits: ClassVar[Sequence[Limit]] = ()
     models: ClassVar[Sequence[str]] = ()
     """Names from ``faceloom models list``. Each node fetches these files before :meth:`load`."""
@@ -76,7 +78,10 @@ class Measure(Section):
         return None
 
     def __call__(self, window: "Window") -> Mapping[str, Any]:
-        """A number for each of :attr:`statistics`. None or NaN means "cannot be judged", and passes every limit."""
+        """A number for each of :attr:`statistics`. None or NaN means "cannot be judged", and passes every limit.
+
+        Also a string or None for each of :attr:`text_columns`.
+        """
         raise NotImplementedError(f"{type(self).__name__} has no __call__(self, window)")
 
     def _spoken(self, shot: "Shot") -> "np.ndarray | None":

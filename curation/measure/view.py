@@ -57,6 +57,10 @@ class Window(ABC):
         step = 1 if per_s is None else max(1, min(round(self.fps / per_s), self.length))
         return np.arange(step // 2, self.length, step)
 
+    def _audio_start_s(self) -> float:
+        """The time in the source, on the clock of ``pts_s``, at which the audio of the sample begins."""
+        return 0.0
+
     @abstractmethod
     def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """The frames at the ascending positions ``at``."""
@@ -100,6 +104,10 @@ class SourceWindow(Window):
     """What measures have returned as text, by ledger column."""
     clip_s: float = 0.0
     """How long the clip lasts that is exported from the start of the window; 0 if that is not known."""
+    longer_s: float = 0.0
+    """The setting ``window.longer_s``."""
+    audio_moved_s: float = 0.0
+    """How much later the sample will have its audio than the source, by ``sound.fix_sync``."""
 
     def __post_init__(self) -> None:
         self.fps, self.length = self.shot.fps, len(self.indices)
@@ -119,6 +127,9 @@ class SourceWindow(Window):
         except (av.FFmpegError, ValueError):  # the sample will have no audio either
             return None
         return None if sound is None else np.asarray(sound[0], np.float32)
+
+    def _audio_start_s(self) -> float:
+        return float(self.shot.times_s[self.start]) - self.audio_moved_s
 
     def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
         return (render_window(frame, self.crop) for frame in self.source_frames(at))

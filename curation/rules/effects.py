@@ -66,7 +66,7 @@ def _own_effects(config: CurationConfig | None) -> Iterator[Effect]:
     for declared in declarations(config):
         yield Effect(tuple(map(declared.key, declared.thresholds)), "threshold", _LIMIT)
         why, stale = f"changes what the measure {declared.name} computes", map(declared.column, declared.statistics)
-        yield Effect((f"measures.{declared.name}",), "measurement", why, frozenset(stale))
+        yield Effect((f"measures.{declared.name}",), "measurement", why, frozenset([*stale, *declared.texts]))
 
 
 EFFECTS: tuple[Effect, ...] = (

@@ -161,3 +161,8 @@ def own_statistics(config: CurationConfig | None) -> list[Statistic]:
 def statistics_under(config: CurationConfig | None) -> dict[str, Statistic]:
     """:data:`STATISTICS` and :func:`own_statistics`, by name."""
     return STATISTICS | {statistic.name: statistic for statistic in own_statistics(config)}
+
+
+def own_texts(config: CurationConfig | None) -> dict[str, str]:
+    """The meaning of each text column of the added measures, by its name."""
+    return {name: meaning for declared in declarations(config) for name, meaning in declared.texts.items()}

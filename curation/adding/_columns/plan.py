@@ -22,7 +22,7 @@ from faceloom.shards.storage import file_names
 
 _SETTINGS = ("measures", "run.face", "run.wait_s", "storage")
 """The settings of curation that apply."""
-_DECIDING = ("revision", "code", "weights", "statistics")
+_DECIDING = ("revision", "code", "weights", "statistics", "text_columns")
 
 
 @dataclass(frozen=True)
@@ -114,6 +114,7 @@ def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> Measu
         Column(name=declared.column(name), kind="number", unit=unit, meaning=meaning)
         for name, (unit, meaning) in sorted(declared.statistics.items())  # the fingerprint has no order either
     ]
+    columns += [Column(name=name, kind="text", meaning=meaning) for name, meaning in declared.texts.items()]
     columns.append(Column(name=declared.column("failure"), kind="text", meaning="why the sample could not be measured"))
     limits = [
         Bound(
@@ -141,7 +142,7 @@ def _deciding(declaration: Mapping[str, Any]) -> dict[str, Any]:
     settings = {
         key: value for key, value in leaves(declaration["settings"]).items() if key not in declaration["thresholds"]
     }
-    return {name: declaration[name] for name in _DECIDING} | {"settings": settings}
+    return {name: declaration[name] for name in _DECIDING if name in declaration} | {"settings": settings}
 
 
 def _change(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> str | None:
@@ -150,7 +151,7 @@ def _change(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> s
         return f"a table under the name {now.name}"
     if before.fingerprint != now.fingerprint:
         was, given = _deciding(before.declaration), _deciding(now.declaration)
-        changes = [f"its {name} changed" for name in _DECIDING if was[name] != given[name]]
+        changes = [f"its {name} changed" for name in _DECIDING if was.get(name) != given.get(name)]
         changes += differences(was["settings"], given["settings"], f"measures.{now.name}")
         return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
     return None if before.is_of(base) else f"values of {now.name} from before it was curated again"

@@ -50,6 +50,10 @@ class Measured:
         """What the command prints about it."""
         yield f"{MEASURES_FOLDER}/{self.name}: {len(self.values) - len(self.failed):,} measured, {len(self.failed):,} failed"
         for name in self.values.column_names[1:-1]:
+            if pa.types.is_string(self.values[name].type):
+                filled = sum(map(bool, self.values[name].to_pylist()))
+                yield f"  {name}: text in {counted(filled, 'sample', 'samples', grouped=True)}"
+                continue
             numbers = self.values[name].drop_null().to_numpy()
             spread = (
                 "from {:.4g} to {:.4g}, median {:.4g}".format(*np.quantile(numbers, [0, 1, 0.5]))

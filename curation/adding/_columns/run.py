@@ -36,10 +36,10 @@ _REMEDIES = {
 
 @dataclass(frozen=True)
 class _Values:
-    """The statistics of a sample by column, unless it failed."""
+    """The statistics and texts of a sample by column, unless it failed."""
 
     clip_id: str
-    statistics: Mapping[str, float] = field(default_factory=dict)
+    statistics: Mapping[str, float | str] = field(default_factory=dict)
     failure: Failure | None = None
     worn: bool = False
 
@@ -54,7 +54,7 @@ class _Measurer:
     def measure(self, sample: StoredSample) -> tuple[_Values, None]:
         try:
             with attempts(self._storage):
-                statistics = self._measure(StoredWindow(self._root, sample))
+                statistics, texts = self._measure.results(StoredWindow(self._root, sample))
         except Exception as error:
             # Without the path of the dataset, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
@@ -62,7 +62,7 @@ class _Measurer:
             return _Values(
                 sample.clip_id, failure=Failure.of(error, self._measure.name, message, of_item=of_item)
             ), None
-        return _Values(sample.clip_id, statistics, worn=resident_mib() > self._recycle_mib), None
+        return _Values(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
 
 
 _MeasureWorker: Any = ray.remote(_Measurer)

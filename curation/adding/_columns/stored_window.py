@@ -83,6 +83,9 @@ class StoredWindow(Window):
         layer, entry = self._sample.tokens[fingerprint]
         return np.array(self._read(entry, layer))
 
+    def _audio_start_s(self) -> float:
+        return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)
+
     def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
         return (self._decoded[position] for position in at)
 

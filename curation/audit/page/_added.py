@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.audit.page.histograms import histogram
 from faceloom.curation.audit.page.packing import pack_columns
+from faceloom.curation.measure._said import WORDS_COLUMN
 from faceloom.shards._measures import Column, MeasureRecord, read_measures, read_values, with_values
 from faceloom.shards._where import identifier
 from faceloom.shards.dataset import DatasetRecord
@@ -40,7 +41,7 @@ def added_columns(
         rows = with_values(ledger.select(["clip_id"]), read_values(dataset, record))
         for column in record.columns:
             values = rows[column.name].combine_chunks()
-            if values.null_count == len(values):
+            if values.null_count == len(values) or column.name == WORDS_COLUMN:
                 continue
             numeric = column.kind in ("number", "integer")
             shown, numbers = _numbers(record, column, values, kept) if numeric else _words(record, column, values, kept)

@@ -35,7 +35,9 @@ from faceloom.curation.config import CurationConfig, other_than_default, recorde
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._said import WORDS_COLUMN
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, StatisticColumns, recorded
+from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.page.html import assemble, is_page
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
@@ -52,6 +54,7 @@ _SCRIPTS = (
     *("added.js", "page.js"),
 )
 _DATASETS_SHOWN = 40
+_TEXT_SHOWN = 400  # characters
 _CLIP = [field.name for field in fields(Clip)]
 
 
@@ -92,7 +95,7 @@ def write_page(
     say(f"{len(ledger):,} rows")
     config = recorded_config(record.config)
     contents, examples = _contents(dataset, record, ledger, config, most_rows, review)
-    contents["examples"] = _examples(dataset, ledger, examples, say)
+    contents["examples"] = _examples(dataset, ledger, examples, [*own_texts(config)], say)
     contents["added"] = added_columns(dataset, record, ledger, [example.row for example in examples], most_rows)
     page = render(contents)
     try:
@@ -170,7 +173,11 @@ def _written(dataset: Path) -> str:
 
 
 def _examples(
-    dataset: Path, ledger: pa.Table, examples: Sequence[Example], say: Callable[[str], None]
+    dataset: Path,
+    ledger: pa.Table,
+    examples: Sequence[Example],
+    text_columns: Sequence[str],
+    say: Callable[[str], None],
 ) -> list[dict[str, Any]]:
     rows = ledger.take(pa.array([example.row for example in examples], pa.int64())).to_pylist()
     parts = list(map(_parts(dataset), (example.row for example in examples)))
@@ -188,7 +195,8 @@ def _examples(
             preview = kept_preview(dataset, part, row["clip_id"], text_boxes[row["clip_id"]])
         else:
             preview = next(from_sources)
-        made.append(_example(example, row, preview) | {"caption": said.get(row["clip_id"])})
+        texts = [[name, row[name][:_TEXT_SHOWN]] for name in text_columns if row.get(name) and name != WORDS_COLUMN]
+        made.append(_example(example, row, preview) | {"caption": said.get(row["clip_id"]), "texts": texts})
         say(f"{number} of {len(examples)} previews")
     return made
 

@@ -40,6 +40,8 @@ class Examples {
       h("figcaption", {},
         h("p", { class: "source", title: example.source }, h("bdi", {}, example.source)), why,
         example.caption ? h("p", { class: "caption" }, h("bdi", {}, example.caption)) : null,
+        example.texts?.length ? h("dl", { class: "added-values texts" }, example.texts.flatMap(([name, text]) =>
+          [h("dt", {}, name), h("dd", {}, h("bdi", {}, text))])) : null,
         h("p", { class: "id" }, h("code", {}, example.clip)), card.then,
         example.video && example.note ? h("p", { class: "note" }, example.note) : null));
     card.element.append(reviews.controls(i, card.element));

@@ -1,0 +1,158 @@
+"""The measure ``transcript``: what is said in each window, by Whisper."""
+
+import json
+import math
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import av
+import numpy as np
+from safetensors import SafetensorError, safe_open
+
+from faceloom.curation.footage.sample_video import sound_blocks
+from faceloom.curation.measure._transcribing import Recording, Tools
+from faceloom.curation.measure._whisper import FILES, MODEL_KEY, Whisper, languages
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
+from faceloom.errors import UserError
+from faceloom.weights import hub
+from faceloom.weights.models import file_sha256, model_path
+
+CPU_MODEL, GPU_MODEL = "openai/whisper-small", "openai/whisper-large-v3-turbo"
+_PARAMETERS = {CPU_MODEL: 242e6, GPU_MODEL: 809e6}
+"""So that a run can be planned without a download."""
+_BEYOND_S = 1.0
+"""Audio before and after a shot that is heard, too: words at its edges stay whole, and the audio may be moved."""
+_WHOLE_S = 60.0
+"""A longer shot is transcribed only around its windows."""
+
+
+class Transcription(Measure):
+    """Transcribes the speech of each window, with its language and the time of each word."""
+
+    model: str = CPU_MODEL
+    """Whisper in the format of transformers: a folder, or an id on the Hugging Face hub."""
+    language: str | None = None
+    """The code of the language that is spoken, such as `en` or `pt`. By default it is detected."""
+
+    name = "transcript"
+    statistics = {
+        "confidence": ("score", "Whisper's mean probability of the words; 0 if some speech could not be transcribed")
+    }
+    text_columns = {
+        "text": "what is said",
+        "language": "the code of the language that is spoken",
+        "words": "JSON with the start and end of each word, on the clock of the source",
+    }
+    models = (SPEECH_FILE,)
+    uses_gpu = True
+
+    @property
+    def memory_gib(self) -> float:  # type: ignore[override]
+        """PyTorch, and the weights as float32 beside the file that they are read from."""
+        return round(0.75 + 6.5 * self._parameters() / 2**30, 1)
+
+    @property
+    def window_s(self) -> float:  # type: ignore[override]
+        """Three pieces of 30 s on one slow core."""
+        return round(30 + self._parameters() / 1e6)
+
+    def fetch(self) -> None:
+        """Whisper; the default has 1 GB."""
+        self._folder()
+
+    def weight_hashes(self) -> list[str]:
+        """A model that Faceloom knows by its revision need not be downloaded for this."""
+        if row := hub.recorded(self.model):
+            return [*super().weight_hashes(), row.revision]
+        folder = self._folder()
+        files = (*sorted(folder.glob("*.safetensors")), *(folder / name for name in FILES))
+        return [*super().weight_hashes(), *map(file_sha256, files)]
+
+    def load(self, device: str) -> Tools:
+        """The speech detector and Whisper."""
+        finder = SpeechFinder(model_path(SPEECH_FILE, "measures.transcript"))
+        return Tools(finder, Whisper(self._folder(), device), self.language)
+
+    def __call__(self, window: Window) -> dict[str, Any]:
+        """Without audio, all is None."""
+        start_s, length_s = window._audio_start_s(), window.length / window.fps
+        clip = around = start_s, start_s + length_s
+        if isinstance(window, SourceWindow):
+            recording = self._recording(window.shot)
+            clip = start_s, start_s + (window.clip_s or length_s)
+            # The longer window has a frame at both of its ends, and a rounded number of them.
+            more_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
+            around = start_s - more_s, max(clip[1], around[1] + more_s)
+        else:
+            audio = window.audio()
+            recording = None if audio is None else Recording.of(audio, start_s, self.loaded)
+        if recording is None:
+            return dict.fromkeys([*self.statistics, *self.text_columns])
+        stored = recording.said(max(around[0], recording.start_s), min(around[1], recording.end_s))
+        said = stored.between(*clip)
+        return {
+            "confidence": recording.confidence(*clip) if said.complete else 0.0,
+            "text": said.text,
+            "language": recording.said(*clip).language or stored.language or None,
+            "words": stored.to_json(),
+        }
+
+    def _spoken(self, shot: Shot) -> np.ndarray | None:
+        """In a long shot, each run of words between two pauses counts as one word, which needs no Whisper."""
+        recording = self._recording(shot)
+        if recording is None:
+            return None
+        if recording.end_s - recording.start_s > _WHOLE_S:
+            return recording.runs
+        said = recording.said(recording.start_s, recording.end_s)
+        return np.array(sorted([*(word[1:] for word in said.words), *said.missed]), float).reshape(-1, 2)
+
+    def _recording(self, shot: Shot) -> Recording | None:
+        """None if the shot has no audio that can be decoded."""
+        probed = shot.probed
+
+        def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
+            return sound_blocks(probed.path, start_s, duration_s, probed.joined, SOUND_RATE, 1)
+
+        if self.name not in shot.memo:
+            span = float(shot.times_s[0]) - _BEYOND_S, float(shot.times_s[-1]) + 1 / shot.fps + _BEYOND_S
+            try:
+                shot.memo[self.name] = Recording(read, *span, self.loaded) if probed.has_audio else None
+            except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
+                shot.memo[self.name] = None
+        recording: Recording | None = shot.memo[self.name]
+        return recording
+
+    def _parameters(self) -> float:
+        if self.model in _PARAMETERS:
+            return _PARAMETERS[self.model]
+        count = 0
+        for file in self._folder().glob("*.safetensors"):
+            try:
+                with safe_open(file, "np") as stored:
+                    count += sum(math.prod(stored.get_slice(name).get_shape()) for name in stored.keys())  # noqa: SIM118
+            except SafetensorError as error:
+                raise UserError(f"{MODEL_KEY}: {file} is damaged ({error}); download it again") from None
+        return count
+
+    def _folder(self) -> Path:
+        folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
+        remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
+        lacking = [name for name in (*FILES, "*.safetensors") if not any(folder.glob(name))]
+        if lacking:
+            raise UserError(f"{MODEL_KEY}: {self.model!r} has no {lacking[0]}; {remedy}")
+        try:
+            kind, known = json.loads((folder / "config.json").read_bytes()).get("model_type"), languages(folder)
+        except (ValueError, AttributeError) as error:
+            raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
+        if kind != "whisper":
+            raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {kind}; {remedy}")
+        if self.language is not None and self.language not in (known or ["en"]):
+            raise UserError(
+                f"measures.transcript.language: {self.model} does not know {self.language!r}; choose one of: "
+                f"{', '.join(known or ['en'])}"
+            )
+        return folder
