@@ -11,6 +11,7 @@ from faceloom.config import Section, leaves, load, values
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import VideoConfig
 from faceloom.curation.measure._code import READY
+from faceloom.curation.measure._framing import ExportConfig
 from faceloom.curation.measure._own import Declaration, Own, configured, name_of
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.bystanders import BystanderConfig
@@ -120,6 +121,7 @@ class CurationConfig(Section):
     motion: MotionConfig = MotionConfig()
     landmarks: LandmarksConfig = LandmarksConfig()
     crop: CropConfig = CropConfig()
+    export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()

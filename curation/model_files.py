@@ -19,13 +19,20 @@ def weights(config: CurationConfig) -> dict[str, str]:
 
 def face_weights(config: CurationConfig) -> dict[str, str]:
     """Like :func:`weights`, for the face pool."""
+    return {
+        **census_weights(config),
+        **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
+        **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
+    }
+
+
+def census_weights(config: CurationConfig) -> dict[str, str]:
+    """Like :func:`weights`, for finding faces."""
     mtcnn = MTCNN_FILES if config.census.detector != "blazeface" else ()
     return {
         "face_landmarker": "census",
         **({FULL_RANGE_FILE: "census.tiles"} if config.census.searches_squares else {}),
         **dict.fromkeys(mtcnn, "census.detector"),
-        **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
-        **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
     }
 
 

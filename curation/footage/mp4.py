@@ -53,9 +53,9 @@ class Mp4Writer:
     """Writes frames, uint8 RGB ``[H, W, 3]`` with even sides, and their sound. Use it in a ``with`` statement.
 
     ``target`` is a path or a seekable stream. ``crf`` and ``preset`` are x264's. ``sound`` yields blocks float32
-    ``[1 or 2, n]`` at 48 kHz that begin with the first frame. They are taken as frames are added, and the rest at the end.
-    Without a block, there is no audio track. The encoder has one thread and writes no version strings. With ``faststart``,
-    which needs a path, a player can begin before it has the whole file.
+    ``[1 or 2, n]`` at ``sound_rate`` that begin with the first frame. They are taken as frames are added, and the rest at the
+    end. Without a block, there is no audio track. The encoder has one thread and writes no version strings. With
+    ``faststart``, which needs a path, a player can begin before it has the whole file.
     """
 
     def __init__(
@@ -67,6 +67,7 @@ class Mp4Writer:
         crf: int,
         preset: str,
         faststart: bool = False,
+        sound_rate: int = AUDIO_RATE,
     ) -> None:
         self._rate = Fraction(fps).limit_denominator(1001)
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
@@ -80,13 +81,13 @@ class Mp4Writer:
         self._video.codec_context.color_trc = _BT601
         self._video.codec_context.flags |= av.codec.context.Flags.bitexact
         self._frames = 0
-        self._sound = sound
+        self._sound, self._sound_rate = sound, sound_rate
         self._pending = next(sound, np.zeros((0, 0), np.float32))
         self._samples = 0
         self._audio = None
         if len(self._pending):
             layout = "mono" if len(self._pending) == 1 else "stereo"
-            self._audio = self._container.add_stream("aac", rate=AUDIO_RATE, layout=layout)
+            self._audio = self._container.add_stream("aac", rate=sound_rate, layout=layout)
             self._audio.codec_context.flags |= av.codec.context.Flags.bitexact
 
     def add(self, pixels: np.ndarray) -> None:
@@ -97,7 +98,7 @@ class Mp4Writer:
         frame.pts, frame.time_base = self._frames, 1 / self._rate
         self._container.mux(self._video.encode(frame))
         self._frames += 1
-        self._encode_sound(until=int(self._frames / self._rate * AUDIO_RATE))
+        self._encode_sound(until=int(self._frames / self._rate * self._sound_rate))
 
     def __enter__(self) -> "Mp4Writer":
         return self
@@ -125,7 +126,8 @@ class Mp4Writer:
             block = av.AudioFrame.from_ndarray(
                 np.ascontiguousarray(samples), format="fltp", layout=self._audio.layout.name
             )
-            block.sample_rate, block.pts, block.time_base = AUDIO_RATE, self._samples, Fraction(1, AUDIO_RATE)
+            block.sample_rate, block.pts = self._sound_rate, self._samples
+            block.time_base = Fraction(1, self._sound_rate)
             self._container.mux(self._audio.encode(block))
             self._samples += samples.shape[1]
         if until is None:

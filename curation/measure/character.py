@@ -82,6 +82,23 @@ def find_cast(times_s: np.ndarray, faces: Sequence[Sequence[Face]]) -> Cast:
     bridges one missed census frame. A main character who leaves and returns stays the main one. A track that never coexists
     with the main one joins it; the checks for shots and continuity must find out whether it is the same person.
     """
+    tracks = _linked(faces)
+    main: list[Face | None] = [None] * len(faces)
+    # In order of weight, each track fills frames that no heavier one has. This follows the main character through cuts and
+    # absences.
+    rest: list[dict[int, Face]] = []
+    for track in sorted(tracks, key=lambda t: -sum(f.box.area * f.score for f in t.values())):
+        if any(main[frame] is not None for frame in track):
+            rest.append(track)
+        else:
+            for frame, face in track.items():
+                main[frame] = face
+    others = [[face for face in present if face is not main[i]] for i, present in enumerate(faces)]
+    return Cast(np.asarray(times_s, np.float64), main, others, rest)
+
+
+def _linked(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
+    """The tracks of ``faces[N]``, each from census frame to face, in the order of their first frames."""
     tracks: list[dict[int, Face]] = []
     for frame, present in enumerate(faces):
         open_tracks = [(track, track[last]) for track in tracks if frame - (last := next(reversed(track))) <= 2]
@@ -97,18 +114,7 @@ def find_cast(times_s: np.ndarray, faces: Sequence[Sequence[Face]]) -> Cast:
                 track[frame] = face
                 taken.add(id(face))
         tracks.extend({frame: face} for face in present if id(face) not in taken)
-    main: list[Face | None] = [None] * len(faces)
-    # In order of weight, each track fills frames that no heavier one has. This follows the main character through cuts and
-    # absences.
-    rest: list[dict[int, Face]] = []
-    for track in sorted(tracks, key=lambda t: -sum(f.box.area * f.score for f in t.values())):
-        if any(main[frame] is not None for frame in track):
-            rest.append(track)
-        else:
-            for frame, face in track.items():
-                main[frame] = face
-    others = [[face for face in present if face is not main[i]] for i, present in enumerate(faces)]
-    return Cast(np.asarray(times_s, np.float64), main, others, rest)
+    return tracks
 
 
 def contested(cast: Cast, frame_area: float, config: CharacterConfig) -> np.ndarray:

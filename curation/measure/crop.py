@@ -42,7 +42,10 @@ class CropConfig(Section):
 
 @dataclass(frozen=True)
 class CropWindow:
-    """A crop of the source frame in px. Whatever lies outside ``columns`` ``[x0, x1)`` of the source becomes black bars."""
+    """A crop of the source frame in px. Whatever lies outside ``columns`` ``[x0, x1)`` of the source becomes black bars.
+
+    ``size`` is the width and height that it is resized to.
+    """
 
     x: int
     y: int
@@ -50,11 +53,12 @@ class CropWindow:
     h: int
     mode: str
     columns: tuple[int, int]
+    size: tuple[int, int] = (WIDTH, HEIGHT)
 
     @property
     def upscale(self) -> float:
         """Output px per source px, vertically."""
-        return HEIGHT / self.h
+        return self.size[1] / self.h
 
     @property
     def shown(self) -> tuple[int, int]:
@@ -73,7 +77,7 @@ class CropWindow:
         # In integers, because w * (WIDTH / w) is slightly less than WIDTH for some w, which would cost a column of the
         # picture.
         x0, x1 = self.shown
-        return -(-(x0 - self.x) * WIDTH // self.w), (x1 - self.x) * WIDTH // self.w
+        return -(-(x0 - self.x) * self.size[0] // self.w), (x1 - self.x) * self.size[0] // self.w
 
     def part_inside(self, box: Box) -> float:
         """Share of ``box`` (source px) that the crop shows."""
@@ -165,7 +169,7 @@ def choose_window_without(
 
 
 def render_window(frame: np.ndarray, window: CropWindow) -> np.ndarray:
-    """Cut the crop ``window`` out of ``frame`` (uint8 RGB ``[H, W, 3]``) and resize it to ``[480, 720, 3]``.
+    """Cut the crop ``window`` out of ``frame`` (uint8 RGB ``[H, W, 3]``) and resize it to its size.
 
     Shrinking averages areas, and enlarging is bicubic. Mode ``release`` uses Pillow's bicubic filter, like the published
     code.
@@ -176,9 +180,9 @@ def render_window(frame: np.ndarray, window: CropWindow) -> np.ndarray:
     if left or right:
         inside = cv2.copyMakeBorder(inside, 0, 0, left, right, cv2.BORDER_CONSTANT, value=(0, 0, 0))
     if window.mode == "release":
-        return np.asarray(Image.fromarray(inside).resize((WIDTH, HEIGHT)))
-    method = cv2.INTER_AREA if window.h > HEIGHT else cv2.INTER_CUBIC
-    return np.asarray(cv2.resize(inside, (WIDTH, HEIGHT), interpolation=method))
+        return np.asarray(Image.fromarray(inside).resize(window.size))
+    method = cv2.INTER_AREA if window.h > window.size[1] else cv2.INTER_CUBIC
+    return np.asarray(cv2.resize(inside, window.size, interpolation=method))
 
 
 def outside_share(boxes: np.ndarray, content: Region) -> float:

@@ -37,12 +37,14 @@ _STILL_CM = 0.2  # by which the gap between still lips changes within a second; 
 
 
 class SoundConfig(Measure):
-    """What is measured of a clip's audio, and the limits for it. Clips without audio pass them all."""
+    """What is measured of a clip's audio, and the limits for it. Clips without audio pass them, unless it is ``required``."""
 
     measure: bool = False
     """Whether speech is detected, and the lips are compared with the audio. The other settings of this section need it."""
     min_speech_share: float | None = Field(None, gt=0, le=1)
     """Smallest share of the shot that must have speech."""
+    required: bool = Field(False, exclude_if=lambda required: not required)
+    """Whether a clip without audio counts as having no speech, so that ``min_speech_share`` rejects it."""
     max_still_lips_share: float | None = Field(None, ge=0, lt=1)
     """Largest share of the shot that may have speech while the lips are still."""
     max_offset_ms: float | None = Field(None, gt=0)
@@ -85,6 +87,7 @@ class SoundConfig(Measure):
     models = (SPEECH_FILE,)
     _effects = {
         "measure": ("decides whether the audio is measured", tuple(statistics)),
+        "required": ("decides whether clips without audio are judged", ("speech_share",)),
         "sync_fit": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "fix_sync": ("shifts the audio of samples, and decides no clip", ()),
@@ -112,7 +115,9 @@ class SoundConfig(Measure):
     def __call__(self, window: Window) -> dict[str, float | None]:
         """A shot is decoded when its first window is measured."""
         assert isinstance(window, SourceWindow)
-        unknown = dict.fromkeys(self.statistics)
+        unknown: dict[str, float | None] = dict.fromkeys(self.statistics)
+        if self.required:
+            unknown["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
             return unknown
         return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)

@@ -1,7 +1,7 @@
 """How much of a crop and of its face is covered by text: captions, logos and watermarks, but also signs and shirts."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import cv2
 import numpy as np
@@ -12,7 +12,7 @@ from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.text_networks import TextFinder, refuse_old_opencv
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.record import to_crop
-from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import model_path
 
 TEXT_FILES = ("text_detection", "text_recognition")
@@ -118,30 +118,33 @@ def find_text(frames: Iterable[np.ndarray], points: np.ndarray, crop: CropWindow
 
     ``points[T, 478, 3]`` are normalised to the frame.
     """
+    # Cost and limits of the networks are made for the shorter side of a sample.
+    width, height = (round(side * HEIGHT / min(crop.size)) for side in crop.size)
+    crop = replace(crop, size=(width, height))
     looks, faces, size = [], [], (1, 1)
     for frame, face in zip(frames, points, strict=True):
         size = (frame.shape[1], frame.shape[0])
-        of_face = to_crop(face, size, (crop.x, crop.y, crop.w, crop.h), (WIDTH, HEIGHT))
-        faces.append(np.clip([of_face.min(axis=0), of_face.max(axis=0)], 0, [WIDTH, HEIGHT]).round().astype(int))
+        of_face = to_crop(face, size, (crop.x, crop.y, crop.w, crop.h), crop.size)
+        faces.append(np.clip([of_face.min(axis=0), of_face.max(axis=0)], 0, crop.size).round().astype(int))
         looks.append(look_at(render_window(frame, crop), faces[-1], finder))
 
     share, face_share, boxes = 0.0, 0.0, np.empty((0, 2, 2))
     for at, (look, ((x0, y0), (x1, y1))) in enumerate(zip(looks, faces, strict=True)):
         others = [lines for other in looks[:at] + looks[at + 1 :] for lines in (other.read, other.certain)]
         lines = np.concatenate([look.read, look.certain[_found_again(look.certain, others)]])
-        covered = np.zeros((HEIGHT, WIDTH), np.uint8)
+        covered = np.zeros((height, width), np.uint8)
         for line in lines:
             cv2.fillConvexPoly(covered, line.round().astype(np.int32), 1)
         if covered.mean() > share:
             share = float(covered.mean())
-            boxes = (_boxes(lines) * [crop.w / WIDTH, crop.h / HEIGHT] + [crop.x, crop.y]) / size
+            boxes = (_boxes(lines) * [crop.w / width, crop.h / height] + [crop.x, crop.y]) / size
         if on_face := covered[y0:y1, x0:x1].sum():
             face_share = max(face_share, float(on_face / ((x1 - x0) * (y1 - y0))))
     return Text(share, face_share, boxes.ravel().round(4).tolist())
 
 
 def look_at(picture: np.ndarray, face: np.ndarray, finder: TextFinder) -> Look:
-    """The text in ``picture`` (uint8 RGB ``[480, 720, 3]``). ``face[2, 2]`` holds two corners of the face's box in px."""
+    """The text in ``picture`` (uint8 RGB ``[H, W, 3]``). ``face[2, 2]`` holds two corners of the face's box in px."""
     likely = [line for line in finder.lines(picture, _MIN_SCORE) if _height(line.corners) <= _HIGHEST_PX]
     likely.sort(key=lambda line: cv2.contourArea(line.corners), reverse=True)
     read, certain = [], []

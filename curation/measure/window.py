@@ -1,15 +1,17 @@
-"""Chooses the windows of a track that become samples, each of up to 49 frames."""
+"""Chooses the windows of a track that become samples, each of up to 49 frames unless an export needs more."""
 
 from collections.abc import Sequence
+from typing import Self
 
 import numpy as np
-from pydantic import Field
+from pydantic import Field, model_validator
 
 from faceloom.config import Section
 from faceloom.curation.measure.character import CharacterConfig
 from faceloom.curation.measure.spans import runs_of
 from faceloom.shards.schema import FRAMES
 
+_MOST_FRAMES = 256
 _MAX_SHARED = 0.5
 """Largest share of a sample's frames that another sample of the same clip may also have."""
 
@@ -27,24 +29,33 @@ class WindowConfig(Section):
     """If no window passes, also try those between extreme moments: the head is turned too far, moves too fast, leaves the
     picture or is covered."""
     longer_s: float = Field(0.0, ge=0, le=10, exclude_if=lambda longer: longer == 0)
-    """Duration of a longer part of the same shot that is looked for around each sample, in seconds: for `faceloom shards
-    export`, which cuts clips from the source again. All rules must hold there, too. 0 turns this off."""
-    min_frames: int = Field(33, ge=2, le=FRAMES)
+    """Duration of a longer part of the same shot that is looked for around each sample, in seconds: for `faceloom
+    export-clips`, which cuts clips from the source again. All rules must hold there, too. 0 turns this off."""
+    frames: int = Field(FRAMES, ge=2, le=_MOST_FRAMES, exclude_if=lambda frames: frames == FRAMES)
+    """Frames of a window. The rules judge all of them, and an export may use all; the sample shows the first 49."""
+    min_frames: int = Field(33, ge=2, le=_MOST_FRAMES)
     """Minimum number of frames in a stretch that can become a sample. If there are fewer than 49, the last one is repeated,
     and ``n_valid`` says how many are real."""
+
+    @model_validator(mode="after")
+    def _fits(self) -> Self:
+        if self.min_frames > self.frames:
+            raise ValueError(f"min_frames must be at most frames, which is {self.frames}")
+        return self
 
 
 def candidate_windows(
     stretch: tuple[int, int], found: np.ndarray, window: WindowConfig, character: CharacterConfig
 ) -> list[tuple[int, int]]:
-    """Windows ``(start, stop)`` inside ``stretch``, of at most 49 frames, in which the face is followed almost throughout.
+    """Windows ``(start, stop)`` inside ``stretch``, of up to ``window.frames``, in which the face is followed almost
+    throughout.
 
     They begin every ``window.stride`` frames, and the last one ends with the stretch. ``found[T]`` says in which frames the
     face was followed. A window is no candidate if that is less than ``character.min_found_share`` of its frames, if a gap is
     longer than ``character.max_gap``, or if the face is missing at either end.
     """
     start, stop = stretch
-    length = min(FRAMES, stop - start)
+    length = min(window.frames, stop - start)
     if length < window.min_frames:
         return []
     begins = sorted({*range(start, stop - length + 1, window.stride), stop - length})

@@ -166,7 +166,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("found_share") < 1,
     ),
     Effect(
-        ("window.min_frames",),
+        ("window.frames", "window.min_frames"),
         "measurement",
         "decides which windows exist; as a limit for durations, it is applied again",
         stale=_measured_from("window", "windows"),
@@ -184,6 +184,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "windows"),
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
+    Effect(("export",), "measurement", "decides where windows and their crops are", stale=_measured_from("window")),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(("window.most",), "sample", "decides how many samples a clip becomes, not whether it is kept"),
     Effect(

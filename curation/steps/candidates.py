@@ -7,6 +7,7 @@ from math import isnan
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure._framing import Subject, choose_frame
 from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.crop import CropWindow, choose_window_without, outside, outside_share
 from faceloom.curation.measure.identity import identity_shift_cm, least_similarity
@@ -207,13 +208,19 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
     face_px = float(np.median(face_height_px(record.points[record.found], width, height)))
     aside = {kind: census.aside_heads(kind, float(times_s[0]), float(times_s[-1])) for kind in ("poster", "mirror")}
     avoid = [box for heads in aside.values() for box in heads]
-    crop = choose_window_without(boxes, face_px, census.content, avoid, clip.clip_id, config.crop)
+    picture = census.content
+    if config.export.sizes:
+        subject = Subject(boxes, face_px, picture, avoid)
+        crop = choose_frame(subject, config.export, config.crop.max_upscale, config.character.min_face_window_share)
+        picture = crop.x, crop.y, crop.w, crop.h
+    else:
+        crop = choose_window_without(boxes, face_px, picture, avoid, clip.clip_id, config.crop)
     metric = metric_landmarks(record.points, width, height, clip.canonical).points
     statistics = motion_statistics(
         record.points, metric, record.blendshapes, record.pose, width, height, clip.sampling.fps
     )
     statistics |= identity | {
-        "outside_share": outside_share(boxes, census.content),
+        "outside_share": outside_share(boxes, picture),
         **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
         "frozen_share": float(np.mean(track.change[window[0] + 1 : window[1]] <= config.quality.still_change)),
         "sharpness": float(np.nanmedian(track.sharpness[part])),

@@ -14,11 +14,12 @@ from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.sample_video import encode_sample, read_sound
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._framing import as_sample
 from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.steps.candidates import Candidate
 from faceloom.curation.steps.sampling import Sampling
 from faceloom.landmarks.record import LandmarkRecord, quantise
-from faceloom.shards.schema import encode_field
+from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, encode_field
 
 if TYPE_CHECKING:
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
@@ -88,7 +89,7 @@ def draft_of(
             audio = "none" if sound is None else "kept"
         except (av.FFmpegError, ValueError):  # ValueError: a layout that PyAV does not know
             audio = "unreadable"
-    crop = best.crop
+    crop = _sample_crop(best)
     fields = {
         "video.mp4": encode_sample(frames, sampling.fps, sound, config.sample_video),
         "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),
@@ -122,17 +123,40 @@ def draft_of(
     if moved_ms and audio == "kept":
         meta["audio_moved_ms"] = round(moved_ms)
     if best.longer is not None:
-        longer = best.longer.crop
+        longer = _sample_crop(best.longer)
         meta["longer"] = {
             "pts_s": [round(float(sampling.times_s[at]), 6) for at in (best.longer.start, best.longer.stop - 1)],
             "crop_xywh": [longer.x, longer.y, longer.w, longer.h],
             "valid_x0x1": list(longer.valid_x0x1),
         }
+    if config.export.sizes:
+        meta["framed"] = _framed(best.crop)
+        if best.longer is not None:
+            meta["longer"]["framed"] = _framed(best.longer.crop)
     if probed.hdr is not None:
         meta["source_transfer"] = probed.hdr
     if probed.joined:
         meta["source_joined"] = True
     return Draft(fields, meta)
+
+
+def _sample_part(window: Candidate) -> Candidate:
+    """The frames of ``window`` that its sample shows. If these are not all, the whole window becomes its ``longer``."""
+    if window.stop - window.start <= FRAMES:
+        return window
+    record = window.record.frames(slice(0, FRAMES))
+    return replace(window, stop=window.start + FRAMES, record=record, longer=window.longer or window)
+
+
+def _sample_crop(window: Candidate) -> CropWindow:
+    """The crop of a window's sample, which shows nothing that the rules have not judged."""
+    if window.crop.size == (WIDTH, HEIGHT):
+        return window.crop
+    return as_sample(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
+
+
+def _framed(crop: CropWindow) -> dict[str, list[int]]:
+    return {"crop_xywh": [crop.x, crop.y, crop.w, crop.h], "size": list(crop.size)}
 
 
 def _late_ms(window: Candidate, config: CurationConfig) -> float:

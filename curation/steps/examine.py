@@ -24,6 +24,7 @@ from faceloom.curation.measure.text_networks import TextFinder
 from faceloom.curation.measure.window import pad_to_window
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.steps._pauses import in_pauses
 from faceloom.curation.steps._shots import Shots
 from faceloom.curation.steps.candidates import (
     Candidate,
@@ -38,7 +39,7 @@ from faceloom.curation.steps.candidates import (
 )
 from faceloom.curation.steps.census import Census, census_statistics, census_times, clear_of_others, take_census
 from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.drafts import Draft, draft_of, shown_frames
+from faceloom.curation.steps.drafts import Draft, _late_ms, _sample_crop, _sample_part, draft_of, shown_frames
 from faceloom.curation.steps.sampling import Sampling, _of_one_size, probe_statistics, sample
 from faceloom.curation.steps.track import TRACK_BYTES, follow
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
@@ -254,15 +255,33 @@ def _examine(
     def measured(window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
         view = shots.view(window, reader)
+        view.clip_s = config.export.seconds
         late: dict[str, float] = {}
         for measure in measures:
+            if not (measure.measure.limits or all_statistics) and first_failure(late, config):
+                continue  # it only describes the window, which is lost already
             with clock.step(measure.name):
                 late |= measure(view)
         noted[window.start] = {"text_boxes": view.text_boxes, "texts": view.texts}
         return late
 
+    def judged(window: Candidate) -> Candidate | None:
+        if passing_windows([window], statistics, config):
+            window = replace(window, statistics=window.statistics | measured(window))
+        return next(iter(passing_windows([window], statistics, config)), None)
+
+    def spoken(window: Candidate) -> np.ndarray | None:
+        """The times of the words, as they will be in the sample."""
+        for measure in measures:
+            with clock.step(measure.name):
+                if (words := measure.measure._spoken(shots.around(window)[0])) is not None:
+                    return words + _late_ms(window, config) / 1000
+        return None
+
     if windows and (all_statistics or first_failure(statistics | windows[0].statistics, config) is None):
         best = best_measured(found, statistics, config, measured)
+        if config.export.seconds and passing_windows(best[:1], statistics, config):
+            best = in_pauses(best, followed, config, spoken, judged)
         windows = [replace(window, **noted[window.start]) for window in best]
     if windows:
         trace.window = windows[0]
@@ -303,11 +322,11 @@ def make_draft(
     Raises whatever a decoder or model raises; ``clock.current`` then names the step.
     """
     passed = passed._part_of(window)
-    sampling = passed.sampling
+    sampling, window = passed.sampling, _sample_part(window)
     with clock.step("crop"):
         shown = pad_to_window(np.arange(window.start, window.stop))
         source = passed.reader.frames(sampling.indices[shown])
-        frames, record = shown_frames(source, window.record, shown - window.start, window.crop, tools.smirk)
+        frames, record = shown_frames(source, window.record, shown - window.start, _sample_crop(window), tools.smirk)
     with clock.step("encode"):
         draft = draft_of(clip, passed.probed, sampling, window, shown, frames, record, config)
     if passed.reader.transparent:

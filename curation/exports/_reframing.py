@@ -1,0 +1,142 @@
+"""Frames a kept clip anew in one of a model's sizes, and judges what depends on the crop."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame
+from faceloom.curation.measure.bars import BarFinder
+from faceloom.curation.measure.bystanders import bystanders
+from faceloom.curation.measure.character import Cast, _linked, face_height_px
+from faceloom.curation.measure.crop import CropWindow, head_boxes, outside_share
+from faceloom.curation.measure.faces import FaceFinder
+from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
+from faceloom.curation.model_files import census_weights
+from faceloom.curation.rules.reasons import in_words
+from faceloom.curation.rules.table import first_failure
+from faceloom.curation.steps.census import census_times
+from faceloom.landmarks.geometry import read_geometry
+from faceloom.landmarks.landmarker import Box, Face, landmark_box
+from faceloom.weights.models import model_path
+from faceloom.weights.node_models import bring_to_node
+
+
+@dataclass(frozen=True)
+class Shapes:
+    """The crops that are ``wanted`` of a dataset that was curated with ``config``."""
+
+    wanted: ExportConfig
+    config: CurationConfig
+
+    @property
+    def stored(self) -> bool:
+        """Whether curation chose and judged these very crops."""
+        return (self.wanted.sizes, self.wanted.framing) == (self.config.export.sizes, self.config.export.framing)
+
+    @property
+    def limits_text(self) -> bool:
+        """Whether a new crop must be searched for text."""
+        return self.config.text.max_share is not None or self.config.text.max_face_share is not None
+
+    @property
+    def models(self) -> dict[str, str]:
+        """What :class:`Reframer` loads, as :func:`bring_to_node` takes it."""
+        text = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
+        return {} if self.stored else census_weights(self.config) | text
+
+
+def stored_frame(meta: dict[str, Any]) -> CropWindow:
+    """The crop that curation chose for the export of a sample."""
+    x, y, w, h = meta["framed"]["crop_xywh"]
+    width, height = meta["framed"]["size"]
+    return CropWindow(x, y, w, h, meta["crop_mode"], (x, x + w), (width, height))
+
+
+class Reframer:
+    """Keeps the networks loaded that find faces and text."""
+
+    def __init__(self, shapes: Shapes) -> None:
+        bring_to_node(shapes.models)
+        self._wanted, self._config = shapes.wanted, shapes.config
+        task_file = model_path("face_landmarker", "census")
+        self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
+        self._canonical = read_geometry(task_file)
+        self._text = self._config.text.load("cpu") if shapes.limits_text else None
+
+    def frame(
+        self, probed: Probe, shown: np.ndarray, fps: int, points: np.ndarray, times_s: np.ndarray
+    ) -> tuple[CropWindow, str | None]:
+        """The crop of the source's frames ``shown[T]`` at ``fps``, and why it cannot be used; None if it can.
+
+        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is.
+        """
+        config, size = self._config, (probed.width, probed.height)
+        looks_s = census_times(probed.pts_s[shown], fps, config)
+        reader, bars, faces = FrameReader(probed), BarFinder(), []
+        for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
+            bars.add(frame)
+            faces.append(self._finder.census(frame))
+        content = (0, 0, *size) if reader.transparent else bars.content()
+        within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
+        known = [landmark_box(each, *size) for each in points]
+        cast = _cast(looks_s, faces, known, times_s)
+        own = [box for box, inside in zip(known, within, strict=True) if inside]
+        boxes = _corners(own + [face.box for face in cast.main if face is not None] or known)
+        others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
+        face_px = float(np.median(face_height_px(points, *size)))
+        subject = Subject(boxes, face_px, content, [box for heads in others.values() for box in heads])
+        crop = choose_frame(subject, self._wanted, config.crop.max_upscale, config.character.min_face_window_share)
+        seen = {kind: max(map(crop.part_inside, heads), default=0.0) for kind, heads in others.items()}
+        if seen["person"]:
+            return crop, "every crop of these sizes shows a second face"
+        statistics = {
+            "upscale": crop.upscale,
+            "outside_share": outside_share(boxes, (crop.x, crop.y, crop.w, crop.h)),
+            "poster_in_crop": seen["poster"],
+            "mirror_in_crop": seen["mirror"],
+        }
+        if self._text is not None and first_failure(statistics, config) is None:
+            step = max(1, min(round(fps / TEXT_LOOKS_PER_S), len(shown)))
+            looks = shown[step // 2 :: step]
+            nearest = np.abs(times_s - probed.pts_s[looks][:, None]).argmin(axis=1)
+            text = find_text(reader.frames(looks), points[nearest], crop, self._text)
+            statistics |= {"text_share": text.share, "face_text_share": text.face_share}
+        broken = first_failure(statistics, config)
+        return crop, broken and f"{broken.rule}: {in_words(broken.rule, broken.value, broken.threshold, config)}"
+
+    def _others(self, cast: Cast, size: tuple[int, int], frame_area: float, own_area: float) -> dict[str, list[Box]]:
+        """The heads that no crop may show, by their kind. As in curation, small faces and passers-by are tolerated."""
+        character = self._config.character
+        aside = bystanders(cast, size, self._canonical, self._config.bystanders)
+        least = min(character.second_face_frame_share * frame_area, character.second_face_area * own_area)
+        found: dict[str, list[Box]] = {"person": [], "poster": [], "mirror": []}
+        for track in cast.tracks:
+            kind = next((one.kind for one in aside if one.faces is track), "person")
+            if kind != "person" or sum(face.box.area >= least for face in track.values()) > character.max_contested_run:
+                found[kind] += [Box(*head) for head in head_boxes(_corners([f.box for f in track.values()])).tolist()]
+        return found
+
+
+def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_s: np.ndarray) -> Cast:
+    """The cast whose main face is the one at the ``known`` boxes. Beyond their ``times_s``, it is the track that goes on."""
+
+    def agrees(look: int, face: Face) -> bool:
+        return face.box.continues(known[int(np.abs(times_s - looks_s[look]).argmin())])
+
+    main: list[Face | None] = [None] * len(faces)
+    rest = []
+    for track in _linked(faces):
+        if any(agrees(look, face) for look, face in track.items()) and all(main[look] is None for look in track):
+            for look, face in track.items():
+                main[look] = face
+        else:
+            rest.append(track)
+    others = [[face for face in present if face is not own] for own, present in zip(main, faces, strict=True)]
+    return Cast(looks_s, main, others, rest)
+
+
+def _corners(boxes: list[Box]) -> np.ndarray:
+    return np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes])
