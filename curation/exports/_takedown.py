@@ -9,8 +9,14 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.exports.outcomes import drivers_of, exported_clips, fragment_path, read_fragment, with_drivers
-from faceloom.curation.exports.targets import Target, write_lists
+from faceloom.curation.exports.outcomes import (
+    drivers_of,
+    fragment_path,
+    read_fragment,
+    with_drivers,
+    write_lists_of,
+)
+from faceloom.curation.exports.targets import Target
 from faceloom.curation.ledger import read_fragments
 from faceloom.runtime import logs
 from faceloom.shards.dataset import ledger_path
@@ -74,7 +80,7 @@ def remove_losses(out: Path, target: Target, frames: int, parts: int, losses: li
     if log := logs.default_file(out, "export"):
         for path in log.parent.glob(f"{log.name}*"):
             path.unlink()
-    write_lists(out, target, frames, exported_clips(out, _committed(out, parts)))
+    write_lists_of(out, target, frames, _committed(out, parts))
 
 
 def _committed(out: Path, parts: int) -> list[int]:

@@ -1,25 +1,29 @@
-"""Cuts a kept clip from its source anew: the crop and the time of the sample, at the rate of another model."""
+"""Cuts a kept clip from its source anew: the time of the sample, at the rate and size of another model."""
 
 import json
 import wave
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, cast
 
 import cv2
 import numpy as np
 import ray
 from numpy.typing import NDArray
 
+from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
+from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
+from faceloom.curation.exports._words import Transcript, prompt
 from faceloom.curation.exports.drivers import Driver, same_moments, window_around
-from faceloom.curation.exports.faces import SIDE, cut_face, face_boxes
+from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
-from faceloom.curation.footage.mp4 import Mp4Writer
+from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig, read_sound
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
@@ -27,6 +31,7 @@ from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.fetch import FetchError, LocalSource
+from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, Entry, read_field
@@ -34,9 +39,12 @@ from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.storage import replacement, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.weights.node_models import bring_to_node
 
 _COMPRESSION = SampleVideoConfig()
 _MOVED_S = 0.001
+_REFERENCE_META = "reference.json"
+"""In the entries of a clip: the ``meta.json`` of the sample that its ``reference.jpg`` is from."""
 
 
 class UnfitError(Exception):
@@ -59,56 +67,84 @@ class KeptClip:
     caption: str
     driver: Driver | None = None
     """If the model learns from pairs: the other video of one, unless the clip's source is in none."""
+    said: Transcript | None = None
 
 
 @dataclass(frozen=True)
 class Cut:
-    """What became of a clip: its video is written, unless there is a ``failure`` or a reason why it is ``unfit``."""
+    """What became of a clip: its video is written, unless there is a ``failure`` or a reason why it is ``unfit``.
+
+    The caption of a written clip is its whole prompt, and ``size`` is its width and height.
+    """
 
     clip: KeptClip
     failure: Failure | None = None
     unfit: str | None = None
+    size: tuple[int, int] | None = None
+
+
+@dataclass(frozen=True)
+class _Take:
+    """What is cut: the frames ``shown`` of the source in ``crop``. Files that begin later need a few more."""
+
+    kept: KeptClip
+    meta: dict[str, Any]
+    probed: Probe
+    shown: NDArray[np.int64]
+    crop: CropWindow
+    landmarks: NDArray[np.uint16]
+    landmarks_s: NDArray[np.float64]
+    """The times of the sample's landmarks."""
+
+    @property
+    def sound_start_s(self) -> float:
+        """When the audio begins that belongs to the first frame, on the source's clock."""
+        return float(self.meta["pts_s"][0] - self.meta.get("audio_moved_ms", 0) / 1000)
 
 
 class ClipCutter:
-    """Cuts clips of the dataset at ``root`` into ``out``, each into ``frames`` frames for ``target``."""
+    """Cuts clips of the dataset at ``root`` into ``out``, each into ``frames`` frames for ``target``.
 
-    def __init__(self, root: str, out: str, target: Target, frames: int, storage: StorageConfig) -> None:
+    Without ``shapes``, each has the crop of its sample.
+    """
+
+    def __init__(
+        self, root: str, out: str, target: Target, frames: int, storage: StorageConfig, shapes: Shapes | None = None
+    ) -> None:
         cv2.setNumThreads(1)  # the workers already run in parallel
         self._root = location(root)
         self._target = target
         self._out = Path(out)
         self._written = self._target.written(frames)
         self._storage = storage
+        self._shapes = shapes
+        bring_to_node(models_of(target, shapes))
+        self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
+        self._poses = Poses() if _has_skeleton(target) else None
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
-        clock = StepClock()
+        clock, target = StepClock(), self._target
         source = LocalSource(kept.clip, self._storage)
         try:
-            with clock.step("read"):
-                meta = long_enough(self._field(kept, "meta.json"), self._target.fps, self._written)
-                window = window_of(meta)
-            path = source.path(clock)
-            with clock.step("probe"):
-                probed = probe(path)
-                meta = _on_timeline(meta, probed)
-                probed = _as_curated(probed, meta)
-                shown = shown_frames(probed, meta, self._target.fps, self._written)
-                shown = shown[: self._written + (self._target.delay if "face" in self._target.parts else 0)]
+            take = self._take(kept, source, clock)
             with clock.step("sound"):
-                if "sound" in self._target.parts:
-                    self._write_sound(kept, probed, meta)
+                track = None if target.track is None else self._sound(take, 0, *target.track)
+                if "sound" in target.parts:
+                    self._write_sound(take)
             with clock.step("driver"):
-                if self._target.paired:
-                    self._write_driver(kept, probed, shown)
+                if target.paired:
+                    self._write_driver(take)
             with clock.step("cut"):
-                self._write_videos(kept, probed, shown, window, meta)
-                if "reference" in self._target.parts:
-                    self._write_reference(kept)
-                if self._target.loader.beside:
-                    self._write_caption(kept, probed, shown, meta)
-            return Cut(kept), None
+                self._write_videos(take, track)
+                if "reference" in target.parts:
+                    self._write_reference(take)
+                start_s = take.sound_start_s
+                said = kept.said and kept.said.between(start_s, start_s + self._written / target.fps)
+                kept = replace(kept, caption=prompt(target.speech, kept.caption, said), said=said)
+                if target.loader.beside:
+                    self._write_caption(replace(take, kept=kept))
+            return Cut(kept, size=take.crop.size), None
         except UnfitError as error:
             return Cut(kept, unfit=str(error)), None
         except Exception as error:
@@ -127,31 +163,68 @@ class ClipCutter:
     def _field(self, kept: KeptClip, field: str) -> Any:
         return decode_field(field, self._bytes(kept, field))
 
-    def _write_videos(
-        self, kept: KeptClip, probed: Probe, shown: NDArray[np.int64], window: CropWindow, meta: dict[str, Any]
-    ) -> None:
-        """Write the clip and, if the model reads it, the face alone, in one pass over the source."""
-        with ExitStack() as stack:
-            video = stack.enter_context(_video(self._path("video", kept), self._target.fps))
-            boxes, face = None, None
-            if "face" in self._target.parts:
-                times = np.array(meta["pts_s"][: meta["n_valid"]])
-                points = self._field(kept, "landmarks.u16.npy")[: meta["n_valid"]]
-                boxes = face_boxes(points, meta["source_wh"], times, probed.pts_s[shown])
-                face = stack.enter_context(_video(self._path("face", kept), self._target.fps))
-            alone = np.zeros((SIDE, SIDE, 3), np.uint8)
-            for number, frame in enumerate(FrameReader(probed).frames(shown)):
-                if number < self._written:
-                    video.add(render_window(frame, window))
-                if boxes is not None and face is not None and number >= self._target.delay:
-                    alone = cut_face(frame, boxes[number])
-                    face.add(alone)
-            if face is not None:
-                for _ in range(self._written - (len(shown) - self._target.delay)):
-                    face.add(alone)
+    def _take(self, kept: KeptClip, source: LocalSource, clock: StepClock) -> _Take:
+        """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
+        target = self._target
+        with clock.step("read"):
+            sample = self._field(kept, "meta.json")
+            meta = long_enough(sample, target.fps, self._written)
+            crop = window_of(meta) if self._shapes is None else None
+        path = source.path(clock)
+        with clock.step("probe"):
+            probed = probe(path)
+            sample, meta = _on_timeline(sample, probed), _on_timeline(meta, probed)
+            probed = _as_curated(probed, meta)
+            shown = shown_frames(probed, meta, target.fps, self._written)[: self._written + later_by(target)]
+            landmarks_s = np.array(sample["pts_s"][: sample["n_valid"]])
+            landmarks = self._field(kept, "landmarks.u16.npy")[: sample["n_valid"]]
+        with clock.step("frame"):
+            if self._reframer is not None:
+                crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s)
+                if unfit:
+                    raise UnfitError(unfit)
+        return _Take(kept, meta, probed, shown, crop or stored_frame(meta), landmarks, landmarks_s)
 
-    def _write_driver(self, kept: KeptClip, probed: Probe, shown: NDArray[np.int64]) -> None:
+    def _write_videos(self, take: _Take, track: NDArray[np.float32] | None) -> None:
+        """Write the clip and, if the model reads them, the face alone and the skeleton, in one pass over the source."""
+        target, kept, meta = self._target, take.kept, take.meta
+        body = None if self._poses is None else self._poses.follow(target.fps)
+        if body is not None or "face" in target.parts:
+            known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
+            boxes, whole = face_boxes(*known), _mesh_boxes(*known)
+        with ExitStack() as stack:
+            rate = AUDIO_RATE if target.track is None else target.track[0]
+            video = stack.enter_context(_video(self._path("video", kept), target.fps, track, rate))
+            face = stack.enter_context(_video(self._path("face", kept), target.fps)) if "face" in target.parts else None
+            faces = Counter(self._begun_later(take, target.delay))
+            for number, frame in enumerate(FrameReader(take.probed).frames(take.shown)):
+                if number < self._written:
+                    video.add(render_window(frame, take.crop))
+                if body is not None:
+                    body.add(frame, whole[number])
+                if face is not None:
+                    for _ in range(faces[number]):
+                        face.add(cut_face(frame, boxes[number]))
+        if body is not None:
+            self._write_skeleton(take, body.points()[self._begun_later(take, target.pose_delay)])
+
+    def _begun_later(self, take: _Take, delay: int) -> list[int]:
+        """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
+        return [min(number + delay, len(take.shown) - 1) for number in range(self._written)]
+
+    def _write_skeleton(self, take: _Take, points: NDArray[np.float32]) -> None:
+        crop = take.crop
+        points = in_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
+        if "points" in self._target.parts:
+            write_atomic(self._path("points", take.kept), points_file(points))
+        if "pose" in self._target.parts:
+            with _video(self._path("pose", take.kept), self._target.fps) as video:
+                for each in points:
+                    video.add(draw(each, crop.size))
+
+    def _write_driver(self, take: _Take) -> None:
         """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
+        kept, probed, shown = take.kept, take.probed, take.shown
         driver = kept.driver
         if driver is None:
             raise UnfitError("its video is in no kept pair")
@@ -162,7 +235,7 @@ class ClipCutter:
         other = probe(driver.path)
         if Path(driver.path).stat().st_size != driver.size:
             raise SourceChangedError(f"{driver.path} has changed since it was compared; run `faceloom pairs` again")
-        window = window_around(driver, begin_s, end_s, (other.width, other.height))
+        window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
         if window is None:
             raise UnfitError("the other video of its pair shows no face then")
         frames = same_moments(other, probed, shown[: self._written], self._target.fps)
@@ -170,20 +243,27 @@ class ClipCutter:
             for frame in FrameReader(other).frames(frames):
                 video.add(render_window(frame, window))
 
-    def _write_sound(self, kept: KeptClip, probed: Probe, meta: dict[str, Any]) -> None:
-        """Write the clip's sound as mono at 16 kHz, as long as the video.
+    def _sound(self, take: _Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
+        """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
 
-        Raises :class:`UnfitError` if it has none, but the model needs it.
+        Raises :class:`UnfitError` if there is none, but the model needs it.
         """
-        fps = self._target.fps
+        fps, probed, audio = self._target.fps, take.probed, take.meta["audio"]
         sound = None
-        if meta["audio"] == "kept":
-            start_s = meta["pts_s"][0] + self._target.delay / fps - meta.get("audio_moved_ms", 0) / 1000
-            sound = read_sound(probed.path, start_s, self._written / fps, probed.joined, SOUND_RATE, 1)
+        if audio == "kept":
+            start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
+            sound = read_sound(probed.path, start_s, self._written / fps, probed.joined, rate, most)
         if sound is None or peak(sound) <= SILENCE:
-            if "sound" in self._target.nullable:
-                return
-            raise UnfitError("its sound could not be decoded" if meta["audio"] == "unreadable" else "has no sound")
+            if not self._target.hears:
+                return None
+            raise UnfitError("its sound could not be decoded" if audio == "unreadable" else "has no sound")
+        return np.broadcast_to(sound, (channels, sound.shape[1]))
+
+    def _write_sound(self, take: _Take) -> None:
+        """Write the audio as mono at 16 kHz, if there is any."""
+        kept, sound = take.kept, self._sound(take, self._target.delay, SOUND_RATE, 1)
+        if sound is None:
+            return
         codes = np.clip(np.round(sound[0] * 32767), -32768, 32767).astype("<i2")
         with replacement(self._path("sound", kept)) as stream, wave.open(stream, "wb") as writer:
             writer.setnchannels(1)
@@ -191,14 +271,31 @@ class ClipCutter:
             writer.setframerate(SOUND_RATE)
             writer.writeframes(codes.tobytes())
 
-    def _write_reference(self, kept: KeptClip) -> None:
-        path, data = self._path("reference", kept), self._bytes(kept, "reference.jpg")
-        if path.suffix == ".png":
+    def _write_reference(self, take: _Take) -> None:
+        path, data = self._path("reference", take.kept), self._bytes(take.kept, "reference.jpg")
+        if self._shapes is not None:
+            data = cv2.imencode(path.suffix, self._reference(take)[..., ::-1], [cv2.IMWRITE_JPEG_QUALITY, 95])[
+                1
+            ].tobytes()
+        elif path.suffix == ".png":
             data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
         write_atomic(path, data)
 
-    def _write_caption(self, kept: KeptClip, probed: Probe, shown: NDArray[np.int64], meta: dict[str, Any]) -> None:
+    def _reference(self, take: _Take) -> NDArray[np.uint8]:
+        """The reference frame of another sample of the person, if its crop has the clip's size; else the clip's own."""
+        other = decode_field("meta.json", self._bytes(take.kept, _REFERENCE_META))
+        crop = stored_frame(other) if self._reframer is None else None
+        if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
+            other, crop = self._field(take.kept, "meta.json"), take.crop
+        time_s = _on_timeline(other, take.probed)["pts_s"][other["reference_frame"]]
+        at = int(np.abs(take.probed.pts_s - time_s).argmin())
+        if crop is take.crop:
+            at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
+        return render_window(next(FrameReader(take.probed).frames([at])), crop)
+
+    def _write_caption(self, take: _Take) -> None:
         """Write the file beside the video. If the target asks for it, it also says what the video shows of which source."""
+        kept, probed, shown, meta, crop = take.kept, take.probed, take.shown, take.meta, take.crop
         path = self._path("caption", kept)
         known: dict[str, Any] = {"caption": kept.caption}
         if path.suffix != ".json":
@@ -209,15 +306,17 @@ class ClipCutter:
             known |= {
                 "fps": self._target.fps,
                 "frames": self._written,
-                "width": WIDTH,
-                "height": HEIGHT,
+                "width": crop.size[0],
+                "height": crop.size[1],
                 "dataset": kept.clip.dataset,
                 "source": kept.clip.source_key,
                 "start_s": start_s,
                 "end_s": end_s,
                 "source_wh": meta["source_wh"],
-                "crop_xywh": meta["crop_xywh"],
+                "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             }
+            if kept.said is not None:
+                known |= {"transcript": kept.said.text, "language": kept.said.language}
         write_atomic(path, json.dumps(known, ensure_ascii=False).encode())
 
 
@@ -225,18 +324,35 @@ CutWorker: Any = ray.remote(ClipCutter)
 """:class:`ClipCutter` as a Ray actor. ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
+def _has_skeleton(target: Target) -> bool:
+    return target.skeleton and bool(target.parts & {"pose", "points"})
+
+
+def later_by(target: Target) -> int:
+    """How many frames of the source an export needs after the video's last, for files that begin later."""
+    return max(target.delay * ("face" in target.parts), target.pose_delay * _has_skeleton(target))
+
+
+def models_of(target: Target, shapes: Shapes | None) -> dict[str, str]:
+    """The networks that a :class:`ClipCutter` loads, as :func:`bring_to_node` takes them."""
+    return (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
+
+
 @contextmanager
-def _video(path: Path, fps: int) -> Iterator[Mp4Writer]:
-    """A silent video that is at ``path`` once it is complete."""
+def _video(
+    path: Path, fps: int, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
+) -> Iterator[Mp4Writer]:
+    """A video that is at ``path`` once it is complete, with ``sound[channels, N]`` at ``rate``."""
+    blocks = iter(() if sound is None else (sound,))
     with (
         replacement(path) as stream,
-        Mp4Writer(stream, fps, iter(()), crf=_COMPRESSION.crf, preset=_COMPRESSION.preset) as writer,
+        Mp4Writer(stream, fps, blocks, crf=_COMPRESSION.crf, preset=_COMPRESSION.preset, sound_rate=rate) as writer,
     ):
         yield writer
 
 
 def write_black(out: Path, fps: int, frames: int) -> None:
-    """Write the black video that stands for body poses, 480×720."""
+    """Write the black video that stands for body poses in exports that a released version began, 480×720."""
     with _video(out / BLACK, fps) as video:
         for _ in range(frames):
             video.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))

@@ -1,7 +1,6 @@
 """What ``faceloom export-clips`` prints."""
 
 import json
-import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
@@ -12,7 +11,6 @@ import pyarrow.compute as pc
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
-from faceloom.curation.exports.targets import BLACK
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
 
@@ -21,10 +19,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     """How many clips were exported, why others were not, and the arguments with which the trainer reads the export."""
     counts: Counter[str] = Counter()
     reasons: Counter[str] = Counter()
+    sizes: Counter[tuple[int, int]] = Counter()
     failed: list[dict[str, str]] = []
     for table in outcomes:
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
+        if plan.shapes is not None:
+            rows = table.filter(pc.equal(table["outcome"], "exported"))
+            sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
     fps, frames = plan.target.fps, plan.record.frames
     exported = counted(counts["exported"], "clip")
@@ -32,18 +34,20 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         f"{plan.out}: {exported} of {frames} frames at {fps} per second, {counts['left out']} left out, "
         f"{counts['failed']} failed"
     )
+    if sizes:
+        yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
     for reason, clips in islice(reasons.most_common(), 10):
         yield f"  left out: {clips} × {reason}"
+    if "has black bars" in reasons:
+        yield "  with --size 480p, square and upright footage is exported in its own shape"
     yield from failure_lines(failed, "source_key")
     if failed:
         folder = fragment_path(plan.out, 0).parent
         yield f"to try these clips again, delete their fragments in {folder} and run the same command again"
     if counts["exported"]:
-        arguments = plan.target.arguments.format(out=shlex.quote(str(plan.out.absolute())), frames=frames)
-        if plan.target.black:
-            yield f"note: body poses are not measured, so {BLACK} is the pose video of all clips"
-        elif "pose" in plan.target.parts:
-            yield "note: body poses are not measured, so the clips have no pose video"
+        arguments = plan.target.printed(plan.out, frames, sorted(sizes))
+        if "pose" in plan.target.parts and not plan.target.skeleton:
+            yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
         if arguments:
             yield f"for the trainer: {arguments}"
 

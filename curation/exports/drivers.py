@@ -71,10 +71,12 @@ def same_moments(driver: Probe, source: Probe, shown: NDArray[np.int64], fps: in
     return np.asarray(np.where(instants - times[right - 1] <= times[right] - instants, right - 1, right))
 
 
-def window_around(driver: Driver, begin_s: float, end_s: float, size: tuple[int, int]) -> CropWindow | None:
+def window_around(
+    driver: Driver, begin_s: float, end_s: float, size: tuple[int, int], shape: tuple[int, int] = (WIDTH, HEIGHT)
+) -> CropWindow | None:
     """The largest crop that fits into the picture, with the face between two times of the driver as in a sample.
 
-    None if no face was seen then.
+    ``size`` is that of the picture, and ``shape`` that of the exported video. None if no face was seen then.
     """
     boxes = driver.boxes[int(begin_s * BOX_FPS) : int(np.ceil(end_s * BOX_FPS)) + 1]
     boxes = boxes[np.isfinite(boxes).all(axis=1)]
@@ -82,8 +84,8 @@ def window_around(driver: Driver, begin_s: float, end_s: float, size: tuple[int,
         return None
     width, height = size
     # Multiples of 4, so that 3:2 is exact.
-    tall = int(min(height, width * HEIGHT / WIDTH) // 4 * 4)
-    wide = tall * WIDTH // HEIGHT
+    tall = int(min(height, width * shape[1] / shape[0]) // 4 * 4)
+    wide = min(width, round(tall * shape[0] / shape[1]))
     x, y = np.median(boxes.reshape(-1, 2, 2).mean(axis=1), axis=0) - [wide / 2, _FACE_Y * tall]
     x, y = int(np.clip(x, 0, width - wide)), int(np.clip(y, 0, height - tall))
-    return CropWindow(x, y, wide, tall, "wide", (0, width))
+    return CropWindow(x, y, wide, tall, "wide", (0, width), shape)

@@ -25,7 +25,16 @@ def face_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_
     points = dequantise(landmarks)[:, [*_JAW, *_BROWS], :2] * source_wh
     low, high = points.min(axis=1), points.max(axis=1)
     more = (np.sqrt(_AREA) - 1) * (high - low)
-    boxes = np.concatenate([low - more * [0.5, 0.75], high + more * [0.5, 0.25]], axis=1)
+    return _at(np.concatenate([low - more * [0.5, 0.75], high + more * [0.5, 0.25]], axis=1), times_s, at_s)
+
+
+def _mesh_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_s: Boxes, at_s: Boxes) -> Boxes:
+    """Like :func:`face_boxes`, but tight around all landmarks."""
+    points = dequantise(landmarks)[..., :2] * source_wh
+    return _at(np.concatenate([points.min(axis=1), points.max(axis=1)], axis=1), times_s, at_s)
+
+
+def _at(boxes: Boxes, times_s: Boxes, at_s: Boxes) -> Boxes:
     return np.stack([np.interp(at_s, times_s, side) for side in boxes.T], axis=1)
 
 

@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.exports.cutting import Cut
+from faceloom.curation.exports.targets import Target, write_lists
 from faceloom.errors import UserError
 from faceloom.shards.dataset import part_name
 from faceloom.shards.storage import write_table
@@ -24,6 +25,7 @@ SCHEMA = pa.schema(
         pa.field("caption", pa.string()),
     ]
 )
+_SIZE = ("width", "height")
 
 
 def fragment_path(out: Path, part: int) -> Path:
@@ -31,8 +33,8 @@ def fragment_path(out: Path, part: int) -> Path:
     return out / "outcomes" / f"{part_name(part)}.parquet"
 
 
-def write_fragment(out: Path, part: int, cuts: Sequence[Cut]) -> None:
-    """Write the fragment of ``part``, whole or not at all."""
+def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = False) -> None:
+    """Write the fragment of ``part``, whole or not at all. An export with a model's own sizes is ``sized``."""
     rows = []
     for cut in cuts:
         failure = cut.failure
@@ -45,9 +47,10 @@ def write_fragment(out: Path, part: int, cuts: Sequence[Cut]) -> None:
                 "error": failure.error if failure else None,
                 "message": failure.message if failure else cut.unfit,
                 "caption": cut.clip.caption,
+                **dict(zip(_SIZE, cut.size or (), strict=False)),
             }
         )
-    table = pa.Table.from_pylist(rows, SCHEMA)
+    table = pa.Table.from_pylist(rows, pa.schema([*SCHEMA, *((name, pa.int32()) for name in _SIZE if sized)]))
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
     write_table(fragment_path(out, part), with_drivers(table, drivers))
@@ -87,3 +90,22 @@ def exported_clips(out: Path, parts: Iterable[int]) -> Iterator[tuple[str, str]]
         table = read_fragment(out, part)
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
+
+
+def exported_sizes(out: Path, parts: Iterable[int]) -> dict[str, tuple[int, int]] | None:
+    """Width and height of each exported clip of these parts, by its id; None if all have the size of a sample."""
+    sizes: dict[str, tuple[int, int]] = {}
+    distinct: dict[tuple[int, int], tuple[int, int]] = {}  # one tuple for millions of clips
+    for part in parts:
+        table = read_fragment(out, part)
+        if _SIZE[0] not in table.column_names:
+            return None
+        rows = table.filter(pc.equal(table["outcome"], "exported"))
+        for clip_id, width, height in zip(*(rows[name].to_pylist() for name in ("clip_id", *_SIZE)), strict=True):
+            sizes[clip_id] = distinct.setdefault((width, height), (width, height))
+    return sizes
+
+
+def write_lists_of(out: Path, target: Target, frames: int, parts: Sequence[int]) -> None:
+    """Write the trainer's lists and settings for the exported clips of these parts."""
+    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts))

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,13 +12,18 @@ import pyarrow.compute as pc
 from pydantic import Field
 
 from faceloom.curation.captions.store import caption_texts
+from faceloom.curation.config import recorded_config
+from faceloom.curation.exports._reframing import Shapes
+from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
-from faceloom.curation.exports.cutting import KeptClip
+from faceloom.curation.exports._words import transcripts
+from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._framing import ExportConfig
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
@@ -49,6 +54,17 @@ class ExportRecord(SealedRecord):
     complete: bool = False
     where: str | None = Field(None, exclude_if=lambda where: where is None)
     """The condition of ``--where``."""
+    crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
+    """Sizes and framing, unless clips have the crops of their samples."""
+    skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
+    """Whether clips have skeletons. Released versions wrote none."""
+
+    @property
+    def target(self) -> Target:
+        """What the trainer reads."""
+        target = target_of(self.trainer, self.fps)
+        silent = target.together and self.crops is None
+        return replace(target, skeleton=self.skeleton, track=None if silent else target.track)
 
 
 @dataclass(frozen=True)
@@ -66,11 +82,12 @@ class ExportPlan:
     drivers: Drivers | None = None
     chosen: tuple[frozenset[str], ...] | None = None
     """With a condition: the clips of each part that meet it."""
+    shapes: Shapes | None = None
 
     @property
     def target(self) -> Target:
         """What the trainer reads."""
-        return target_of(self.record.trainer, self.record.fps)
+        return self.record.target
 
     @property
     def finished(self) -> bool:
@@ -94,21 +111,27 @@ def prepare(
     fps: int | None = None,
     pairs: Path | None = None,
     where: str | None = None,
+    size: str | None = None,
+    framing: str | None = None,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. What was taken down since an earlier run is removed.
 
     ``pairs`` is the ledger of ``faceloom pairs``, for models that learn from pairs. Raises :class:`UserError` if it is not
     given, if the dataset is unfinished, if no sample has so many ``frames``, or if ``out`` holds anything but an earlier run
     of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
+    ``size`` and ``framing`` are the options of these names.
     """
     target = target_of(trainer, fps)
     refuse_unpaired(trainer, target, pairs)
     base = DatasetRecord.load_complete(dataset)
     drivers = Drivers(pairs) if target.paired and pairs is not None else None
-    frames = frames_of(trainer, target, frames, base.config.get("window", {}).get("longer_s", 0.0))
+    config = recorded_config(base.config)
+    crops = crops_of(target, size, framing, config.export)
+    frames = frames_of(trainer, target, frames, config.window.longer_s, window_seconds(config))
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
     record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=frames, caption=caption, fps=fps, where=where)
+    record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     record = _continued(dataset, base, out, record)
@@ -121,7 +144,7 @@ def prepare(
     try:
         make_folder(out)
         record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's
-        for folder in target.folders:
+        for folder in record.target.folders:
             make_folder(out / folder)
     except OSError as error:
         raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
@@ -130,7 +153,8 @@ def prepare(
         samples = dict(enumerate(map(len, chosen)))
     samples_done = sum(samples[part] for part in done)
     parts = base.manifest.blocks
-    return ExportPlan(dataset, out, record, parts, sum(samples.values()), samples_done, done, drivers, chosen)
+    shapes = None if crops is None else Shapes(crops, config)
+    return ExportPlan(dataset, out, record, parts, sum(samples.values()), samples_done, done, drivers, chosen, shapes)
 
 
 def _chosen(
@@ -164,7 +188,7 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
     :class:`UserError` if it cannot be read or changed.
     """
     base, record = DatasetRecord.load(dataset), read_record(out)
-    target, parts = target_of(record.trainer, record.fps), base.manifest.blocks
+    target, parts = record.target, base.manifest.blocks
 
     def is_whole() -> bool:
         return record.complete and all(fragment_path(out, part).is_file() for part in range(parts))
@@ -191,21 +215,29 @@ def refuse_unpaired(trainer: str, target: Target, pairs: Path | None) -> None:
         )
 
 
-def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float) -> int:
-    """``frames``, by default as many as a dataset with this ``window.longer_s`` allows.
+def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:
+    """``frames``, by default as many as a dataset with this ``window.longer_s`` and with windows of ``window_s`` allows.
 
     Raises :class:`UserError` if the model does not take that number, or if the clips are too short for it.
     """
     # The face is known only as long as the sample lasts.
-    seconds = SAMPLE_S if "face" in target.parts else max(SAMPLE_S, longer_s)
+    seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
     most = target.frames_in(seconds)
-    frames = frames or most
-    if not 0 < frames <= most or not target.takes(frames):
-        raise UserError(
-            f"--frames {frames}: take {target.lengths}, {most} at most: {trainer} trains on {target.fps} frames per second, "
-            f"and clips of {seconds:g} s were looked for; the setting window.longer_s of `faceloom curate` finds longer ones"
+    if frames:
+        target.refuse_length(frames)
+    if not most or (frames or most) > most:
+        wanted = frames or target.usual_frames
+        fewer = f"take {most} at most" if most else "none fit"
+        longer = (
+            "face videos cannot be longer"
+            if "face" in target.parts and seconds == SAMPLE_S
+            else f"for longer ones, run: faceloom build FOOTAGE --for {trainer} --frames {wanted} --out NEW"
         )
-    return frames
+        raise UserError(
+            f"--frames {wanted}: {fewer}: {trainer} trains on {target.fps} frames per second, and clips of {seconds:.3g} s "
+            f"were looked for; {longer}"
+        )
+    return frames or most
 
 
 def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
@@ -222,11 +254,15 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         )
     if before.dataset in base.continues:
         before = before.model_copy(update={"dataset": record.dataset, "complete": False})
-    if before.model_copy(update={"complete": False}) != record:
+    if before.model_copy(update={"complete": False, "skeleton": record.skeleton}) != record:
+        sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"
+        shape = (
+            f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
+        )
         where = f" where {before.where}" if before.where else " without --where" if record.where else ""
         raise UserError(
-            f"{out} holds another export: {before.frames} frames for {before.trainer}{where}, or of another state of the "
-            "dataset; choose another --out"
+            f"{out} holds another export: {before.frames} frames for {before.trainer}{shape}{where}, or of another "
+            "state of the dataset; choose another --out"
         )
     return before
 
@@ -242,6 +278,7 @@ def kept_clips(
     rows = [row for row in taken_down.without(ledger).to_pylist() if only is None or row["clip_id"] in only]
     captions = caption_texts(dataset, part, rows)
     references = _references(rows)
+    words = transcripts(dataset, part, [row["clip_id"] for row in rows])
     turns: Counter[tuple[str, str]] = Counter()
     try:
         index = read_index(index_path(dataset, part))
@@ -249,11 +286,12 @@ def kept_clips(
         for row in rows:
             entries = {field: index.entry(row["clip_id"], field) for field in _FIELDS}
             entries["reference.jpg"] = index.entry(references[row["clip_id"]], "reference.jpg")
+            entries[_REFERENCE_META] = index.entry(references[row["clip_id"]], "meta.json")
             clip = Clip(row["dataset"], row["source_key"], row["path"])
             said = captions.get(row["clip_id"], caption)
             driver = drivers.of(clip.path, turns[clip.dataset, clip.source_key], barred) if drivers else None
             turns[clip.dataset, clip.source_key] += 1
-            kept.append(KeptClip(part, clip, row["clip_id"], entries, said, driver))
+            kept.append(KeptClip(part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"])))
         return kept
     except (DamageError, KeyError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None

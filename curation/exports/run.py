@@ -5,10 +5,9 @@ from functools import partial
 
 import ray
 
-from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, write_black
-from faceloom.curation.exports.outcomes import exported_clips, fragment_path, write_fragment
+from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
+from faceloom.curation.exports.outcomes import fragment_path, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, ExportPlan
-from faceloom.curation.exports.targets import write_lists
 from faceloom.errors import UserError
 from faceloom.runtime._runner import Runner
 from faceloom.runtime.engine import Engine
@@ -18,6 +17,7 @@ from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
 from faceloom.shards.storage import remove_temporaries
 from faceloom.storage.transfers import StorageConfig
+from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
@@ -39,6 +39,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         be written. What was committed stays, and the same command resumes the export.
         """
         plan = self._plan
+        bring_to_node(models_of(plan.target, plan.shapes))
         with self._watch:
             if not all(fragment_path(plan.out, part).is_file() for part in plan.done):
                 raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
@@ -50,7 +51,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             self._watch.check()
             if plan.target.black:
                 write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
-            write_lists(plan.out, plan.target, plan.record.frames, exported_clips(plan.out, range(plan.parts)))
+            write_lists_of(plan.out, plan.target, plan.record.frames, range(plan.parts))
             plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
 
     def name(self, kept: KeptClip) -> str:
@@ -69,14 +70,14 @@ class ExportRunner(Runner[KeptClip, Cut]):
         return Cut(kept, failure)
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> None:
-        write_fragment(self._plan.out, part, cuts)
+        write_fragment(self._plan.out, part, cuts, sized=self._plan.shapes is not None)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         plan, pool = self._plan, WorkersConfig()
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
-        start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig())
+        start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig(), plan.shapes)
         return self._one_pool(
             "export", plan.blocks_left(), start, "cut", pool, size, wait_s=pool.wait_s, workers=size(resources)
         )

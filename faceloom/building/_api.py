@@ -20,6 +20,8 @@ def build(
     settings: Mapping[str, object] | None = None,
     measures: Sequence[str | Measure | type[Measure]] = (),
     frames: int | None = None,
+    size: str | None = None,
+    framing: str | None = None,
     pairs: str | Path | None = None,
     columns: Mapping[str, str] | None = None,
     address: str | None = None,
@@ -29,10 +31,10 @@ def build(
 
     ``footage`` is a video, a folder, a list of clips or a manifest, local or remote. Without ``target``, the samples have
     landmarks, RAFT flow and SigLIP face tokens. With one, such as ``"musubi"``, clips of ``frames`` frames are exported for
-    that trainer instead; Wan-Animate 2 also needs ``pairs``. ``config`` is a YAML file or a packaged config, and ``settings``
-    override it: ``{"motion.max_yaw_deg": 35}``. ``columns`` says what the columns of a list mean, as ``--column`` does:
-    ``{"cue": "start", "take_time": "label"}``. ``measures`` are filters of your own (:class:`Measure`), or what ``--measure``
-    takes. Progress goes to standard error, unless ``quiet``.
+    that trainer instead, by ``size`` and ``framing`` as in the command; Wan-Animate 2 also needs ``pairs``. ``config`` is a
+    YAML file or a packaged config, and ``settings`` override it: ``{"motion.max_yaw_deg": 35}``. ``columns`` says what the
+    columns of a list mean, as ``--column`` does: ``{"cue": "start", "take_time": "label"}``. ``measures`` are filters of your
+    own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -45,6 +47,8 @@ def build(
         config=None if config is None else str(expanded(config)),
         overrides=overrides_of(settings),
         frames=frames,
+        size=size,
+        framing=framing,
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

@@ -6,20 +6,33 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from faceloom.config import load
+from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config, with_measures
+from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
+from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.folders import exported_frames
-from faceloom.curation.exports.plan import RECORD, frames_of, refuse_unpaired
-from faceloom.curation.exports.targets import target_of
+from faceloom.curation.exports.plan import RECORD, frames_of, read_record, refuse_unpaired
+from faceloom.curation.exports.targets import Target, target_of
+from faceloom.curation.measure._framing import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
-from faceloom.shards.schema import FPS
 from faceloom.shards.storage import file_names
 from faceloom.storage.location import is_remote
 
 _LONGEST_S = 10.0
-"""The largest ``window.longer_s``."""
+"""The longest clip that is looked for."""
+_SOUND_RULES = {"required": True, "min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2}
+_MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
+
+
+@dataclass(frozen=True)
+class ExportOptions:
+    """``--frames``, ``--size`` and ``--framing`` of a build's export."""
+
+    frames: int
+    size: str | None
+    framing: str | None
 
 
 @dataclass(frozen=True)
@@ -36,6 +49,8 @@ class Request:
     address: str | None = None
     columns: Sequence[str] = ()
     measures: Sequence[str | Measure | type[Measure]] = ()
+    size: str | None = None
+    framing: str | None = None
 
     @property
     def manifest(self) -> Path:
@@ -68,21 +83,37 @@ class Request:
         if self.target is None:
             return {"face": {"encoder": "siglip"}}
         target = target_of(self.target, None)
-        tree: dict[str, Any] = {"flow": {"model": "none"}, "face": {"encoder": "none"}}
-        if self.frames and self.frames > target.most_frames:
-            # One analysed frame more, because the source's frames at both ends may be a little closer together.
-            analysed = math.ceil((target.written(self.frames) - 1) / target.fps * FPS) + 1
-            tree["window"] = {"longer_s": min(_LONGEST_S, round(analysed / FPS, 2))}
+        given = load(CurationConfig, self.config, self.overrides)
+        frames = self.frames or target.usual_frames
+        frames_of(self.target, target, frames, _LONGEST_S - 1 / target.fps)
+        written, fps = target.written(frames), given.video.fps
+        analysed = math.ceil(((written + later_by(target) - 1) / target.fps + SLACK_S) * fps) + 1
+        # Motion and sync cannot be judged in less time.
+        analysed = max(analysed, given.window.min_frames)
+        crops = self._crops(target, given.export)
+        tree: dict[str, Any] = {
+            "flow": {"model": "none"},
+            "face": {"encoder": "none"},
+            "video": {"max_fps": fps},  # frames that are closer together would make a window too short
+            "window": {"frames": analysed, "min_frames": analysed},
+            "export": {**values(crops), "seconds": round(written / target.fps, 4)},
+        }
+        if target.hears:
+            tree["sound"] = _SOUND_RULES | ({} if given.sound.fix_sync else {"max_offset_ms": _MAX_OFFSET_MS})
+            if given.sound.syncnet:
+                tree["sound"]["min_sync_gain"] = _MIN_SYNCNET_GAIN
+        if target.speech is not None:
+            tree["measures"] = {"transcript": {}}
         return tree
 
-    def export_frames(self, config: CurationConfig) -> int | None:
-        """The frames of each exported clip; None without a target.
+    def export_options(self, config: CurationConfig) -> ExportOptions | None:
+        """What is exported from a dataset with ``config``; None without a target.
 
         Raises :class:`UserError` for all that would stop the export, so that nobody learns of it after days of curation.
         """
         if self.target is None:
-            if self.frames or self.pairs:
-                option = "--frames" if self.frames else "--pairs"
+            given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, "--pairs": self.pairs}
+            if option := next((name for name, value in given.items() if value is not None), None):
                 raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
             return None
         target = target_of(self.target, None)
@@ -91,9 +122,27 @@ class Request:
             raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
         if is_remote(self.out):
             raise UserError(f"--out {self.out} is remote, but trainers read local files; choose a local folder")
-        before, _ = exported_frames(self.export, self.target)
-        frames = frames_of(self.target, target, self.frames or before, config.window.longer_s)
-        if frames != before and (names := file_names(self.export)):
-            holds = "an export for another trainer or length" if RECORD in names else "other files"
+        before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
+        seconds = window_seconds(config)
+        if config.export.seconds:  # a short clip has a longer window
+            seconds = min(seconds, config.export.seconds)
+        wanted = self.frames or (before and before.frames) or None
+        frames = frames_of(
+            self.target, target, wanted, config.window.longer_s, window_seconds(config) if wanted else seconds
+        )
+        crops = self._crops(target, (before and before.crops) or config.export)
+        if before is not None and before.crops is None and not (self.size or self.framing):
+            options = ExportOptions(frames, None, None)
+        else:
+            options = ExportOptions(frames, ",".join(f"{w}x{h}" for w, h in crops.sizes), crops.framing)
+        same = before is not None and (before.frames, before.crops) == (frames, crops if options.size else None)
+        if not same and (names := file_names(self.export)):
+            holds = "an export for another trainer, length or size" if RECORD in names else "other files"
             raise UserError(f"{self.export} holds {holds}; move it away, or choose another --out")
-        return frames
+        return options
+
+    def _crops(self, target: Target, known: ExportConfig) -> ExportConfig:
+        """A build always has the model's own sizes."""
+        crops = crops_of(target, self.size, self.framing or known.framing, known)
+        assert crops is not None
+        return crops

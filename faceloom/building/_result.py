@@ -103,7 +103,10 @@ def _seconds_shown(root: Path, record: DatasetRecord) -> float:
     samples = sum(shard.samples for shard in shards)
     if not samples:
         return 0.0
-    spans = sorted(span for shard in shards[:: -(-samples // MEASURED_SAMPLES)] for span in _spans(root, shard.part))
+    clip_s = recorded_config(record.config).export.seconds
+    spans = sorted(
+        span for shard in shards[:: -(-samples // MEASURED_SAMPLES)] for span in _spans(root, shard.part, clip_s)
+    )
     seconds = 0.0
     reached: dict[str, float] = {}
     for source, start_s, end_s in spans:
@@ -113,12 +116,13 @@ def _seconds_shown(root: Path, record: DatasetRecord) -> float:
     return seconds * samples / len(spans)
 
 
-def _spans(root: Path, part: int) -> Iterator[tuple[str, float, float]]:
-    """The source of each sample of a part, and the times of its first and last frame there."""
+def _spans(root: Path, part: int, clip_s: float) -> Iterator[tuple[str, float, float]]:
+    """The source of each sample of a part, and when it begins and ends there. An exported clip lasts ``clip_s``."""
     try:
         index = read_index(index_path(root, part))
         for key in index.keys:
             meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(key, "meta.json")))
-            yield f"{meta['dataset']}/{meta['source_key']}", meta["pts_s"][0], meta["pts_s"][-1]
+            start_s, end_s = meta["pts_s"][0], meta["pts_s"][-1]
+            yield f"{meta['dataset']}/{meta['source_key']}", start_s, start_s + clip_s if clip_s else end_s
     except DamageError as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None

@@ -59,7 +59,7 @@ class Build:
         self._begun = request.begun_with()
         self._defaults = request.target_settings() if self._begun is None else self._begun
         self._config = request.settings(self._defaults)
-        self._frames = request.export_frames(self._config)
+        self._options = request.export_options(self._config)
         refuse_foreign(request.audit, is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
@@ -70,8 +70,9 @@ class Build:
         with self._listed() as manifest:
             plan, sizes = self._fitted(manifest)
             table = plan_table(plan, connect(request.address), sizes)
-        if request.target is not None:
-            table.add_row("export", Text(f"{request.export}: {self._frames} frames for {request.target}"))
+        if options := self._options:
+            shape = f"; {options.size}, {options.framing}" if options.size else ""
+            table.add_row("export", Text(f"{request.export}: {options.frames} frames for {request.target}{shape}"))
         self._console.print(table)
 
     def run(self) -> BuildResult:
@@ -154,8 +155,11 @@ class Build:
 
     def _export(self, target: str) -> tuple[int, list[str]]:
         """Returns the number of exported clips, and the lines that tell of them."""
-        request = self._request
-        plan = exports.prepare(request.dataset, request.export, target, self._frames, CAPTION, pairs=request.pairs)
+        request, options = self._request, self._options
+        assert options is not None
+        plan = exports.prepare(
+            request.dataset, request.export, target, caption=CAPTION, pairs=request.pairs, **vars(options)
+        )
         if not plan.finished:
             resources = connect(request.address)
             log = logs.default_file(plan.out, "export")

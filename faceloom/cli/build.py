@@ -6,7 +6,18 @@ from typing import Annotated
 import typer
 
 from faceloom.cli.answers import text_console
-from faceloom.cli.options import TRAINERS, ConfigSource, ListColumns, Measures, Overrides, Pairs, PlanOnly, RayAddress
+from faceloom.cli.options import (
+    TRAINERS,
+    ConfigSource,
+    Framing,
+    ListColumns,
+    Measures,
+    Overrides,
+    Pairs,
+    PlanOnly,
+    RayAddress,
+    Size,
+)
 from faceloom.storage.location import location
 
 commands = typer.Typer()
@@ -37,8 +48,10 @@ def build(
     source: ConfigSource = None,
     overrides: Overrides = None,
     frames: Annotated[
-        int | None, typer.Option(min=1, help="With --for: frames to train on. Default: as many as fit into 4 s.")
+        int | None, typer.Option(min=1, help="With --for: frames to train on. Default: the model's usual number.")
     ] = None,
+    size: Size = None,
+    framing: Framing = None,
     measures: Measures = None,
     pairs: Pairs = None,
     columns: ListColumns = None,
@@ -53,7 +66,18 @@ def build(
     from faceloom.building._run import Build
 
     request = Request(
-        footage, out, target, source, overrides or (), frames, pairs, address, columns or (), measures or ()
+        footage,
+        out,
+        target,
+        source,
+        overrides or (),
+        frames,
+        pairs,
+        address,
+        columns or (),
+        measures or (),
+        size,
+        framing,
     )
     job = Build(request, text_console())
     if plan:

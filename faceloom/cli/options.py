@@ -71,3 +71,20 @@ Measures = Annotated[
         help="A measure of your own, or `words` for filters in words. Its settings are measures.NAME.KEY. May be repeated.",
     ),
 ]
+Size = Annotated[
+    str | None,
+    typer.Option(
+        "--size",
+        metavar="SIZE",
+        help="480p or 720p for the model's landscape, upright and square size, or WxH; several with commas. Each clip gets "
+        "the one that fits it best.",
+    ),
+]
+Framing = Annotated[
+    str | None,
+    typer.Option(
+        "--framing",
+        metavar="close|upper|wide",
+        help="A close-up, the upper body, or as wide as the source. Default: wide.",
+    ),
+]

@@ -7,7 +7,7 @@ import typer
 from rich.table import Table
 
 from faceloom.cli.answers import note_idle, print_json, text_console
-from faceloom.cli.options import TRAINERS, AsJson, DatasetFolder, NewDataset, Pairs, RayAddress
+from faceloom.cli.options import TRAINERS, AsJson, DatasetFolder, Framing, NewDataset, Pairs, RayAddress, Size
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import local_path, location
@@ -138,6 +138,8 @@ def shards_export(
         bool, typer.Option("--headers-only", help="With --check: do not decode videos with decord. Much faster.")
     ] = False,
     where: _Where = None,
+    size: Size = None,
+    framing: Framing = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -145,6 +147,7 @@ def shards_export(
     """
     if check:
         idle = {"--out": out, "--caption": caption, "--pairs": pairs, "--address": address, "--where": where}
+        idle |= {"--size": size, "--framing": framing}
         given = [name for name, value in idle.items() if value is not None]
         if given:
             raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
@@ -166,7 +169,9 @@ def shards_export(
         paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
-    plan = prepare(dataset, out, trainer, frames, CAPTION if caption is None else caption, fps, pairs, where)
+    plan = prepare(
+        dataset, out, trainer, frames, CAPTION if caption is None else caption, fps, pairs, where, size, framing
+    )
     if not plan.finished:
         resources = connect(address)
         log = logs.default_file(out, "export")
