@@ -13,9 +13,9 @@ from faceloom.curation import ledger
 from faceloom.curation.exports.cutting import ClipCutter, write_black
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.faces import face_boxes
-from faceloom.curation.exports.outcomes import read_outcomes, write_fragment
+from faceloom.curation.exports.outcomes import read_outcomes, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import prepare
-from faceloom.curation.exports.targets import CAPTION, TARGETS, write_lists
+from faceloom.curation.exports.targets import CAPTION, TARGETS
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
@@ -73,15 +73,14 @@ def dataset_of(tmp_path, times=None, *, more=None, clips=None, start=0.4, sound=
     return tmp_path / "dataset"
 
 
-def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None):
+def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None, size=None):
     """What the command does, in this process. Returns the rows of ``outcomes/`` and what is printed."""
-    plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs)
-    cutter = ClipCutter(str(dataset), str(out), plan.target, plan.record.frames, StorageConfig())
+    plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size)
+    cutter = ClipCutter(str(dataset), str(out), plan.target, plan.record.frames, StorageConfig(), plan.shapes)
     for part, clips in plan.blocks_left():
-        write_fragment(out, part, [cutter.cut(clip)[0] for clip in clips])
+        write_fragment(out, part, [cutter.cut(clip)[0] for clip in clips], plan.shapes is not None)
     (rows,) = [table.to_pylist() for table in read_outcomes(out, 1)]
-    exported = [(row["clip_id"], row["caption"]) for row in rows if row["outcome"] == "exported"]
-    write_lists(out, plan.target, plan.record.frames, exported)
+    write_lists_of(out, plan.target, plan.record.frames, [0])
     if plan.target.black:
         write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
     return rows, "\n".join(outcome_lines(plan, read_outcomes(out, 1)))
@@ -146,7 +145,7 @@ def test_a_models_face_box_is_higher_above_than_below():
 @pytest.mark.parametrize(("trainer", "delay"), [("diffsynth:s2v", 1), ("videox-fun:s2v", 0)])
 def test_speech_comes_with_its_sound(tmp_path, trainer, delay):
     dataset = dataset_of(tmp_path, more={"audio": "kept"}, sound=videos.clicks(5, [1.4]))
-    (row,), told = export(dataset, tmp_path / "out", trainer)
+    (row,), _ = export(dataset, tmp_path / "out", trainer)
     with wave.open(str(tmp_path / f"out/sound/{row['clip_id']}.wav")) as sound:
         assert (sound.getframerate(), sound.getnchannels()) == (16000, 1)
         samples = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(float)
@@ -154,8 +153,20 @@ def test_speech_comes_with_its_sound(tmp_path, trainer, delay):
     frames = TARGETS[trainer].most_frames
     assert len(samples) == frames * 1000
     if trainer == "videox-fun:s2v":
-        assert frames == len(decoded(tmp_path / "out/black.mp4")[1])
-        assert "black.mp4 is the pose video of all clips" in told
+        assert frames == len(decoded(tmp_path / f"out/pose/{row['clip_id']}.mp4")[1])
+        assert not (tmp_path / "out/black.mp4").exists()
+
+
+def test_an_export_that_a_released_version_began_goes_on_with_its_black_video_and_says_so(tmp_path):
+    dataset, out = dataset_of(tmp_path), tmp_path / "out"
+    begun = prepare(dataset, out, "diffsynth:animate1", 5, CAPTION).record
+    begun.model_copy(update={"skeleton": False}).write(out / "export.json")
+    assert "skeleton" not in (out / "export.json").read_text()
+    _, told = export(dataset, out, "diffsynth:animate1", 5)
+    (listed,) = json.loads((out / "metadata.json").read_text())
+    assert len(decoded(out / listed["animate_pose_video"])[1]) == 5
+    assert listed["animate_pose_video"] == "black.mp4"
+    assert "has no skeletons; export to another folder" in told
 
 
 def test_the_reference_is_from_another_sample_of_the_same_person_if_there_is_one(tmp_path):
@@ -212,7 +223,7 @@ def test_for_any_other_trainer_all_files_of_a_clip_lie_side_by_side(tmp_path, au
     )
     (row,), told = export(dataset, tmp_path / "out", "folder", frames=50, fps=25)
     clip = row["clip_id"]
-    names = {f"{clip}.{ending}" for ending in ("mp4", "json", "png", *(["wav"] if audio == "kept" else []))}
+    names = {f"{clip}.{ending}" for ending in ("mp4", "json", "png", "npy", *(["wav"] if audio == "kept" else []))}
     assert {path.name for path in (tmp_path / "out/clips").iterdir()} == names
     assert "1 clip of 50 frames at 25 per second" in told
     rate, frames = decoded(tmp_path / f"out/clips/{clip}.mp4")
@@ -264,7 +275,7 @@ def test_a_model_that_needs_more_than_a_sample_gets_the_longer_part_of_the_shot(
     times = np.arange(0, 7000, 40)
     longer = {"pts_s": [0.2, 5.24], "crop_xywh": list(CROP), "valid_x0x1": [0, 720]}
     short = dataset_of(tmp_path, times)
-    with pytest.raises(UserError, match=r"65 at most.*window\.longer_s"):
+    with pytest.raises(UserError, match=r"65 at most.*build FOOTAGE --for diffsynth --frames 81"):
         prepare(short, tmp_path / "out", "diffsynth", 81, CAPTION)
     dataset = dataset_of(tmp_path, times, more={"longer": longer})
     DatasetRecord.load(dataset).model_copy(update={"config": {"window": {"longer_s": 5.0}}}).save(dataset)
@@ -296,8 +307,8 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path):
 @pytest.mark.parametrize(
     ("frames", "caption", "message"),
     [
-        (6, "a", "4n \\+ 1 frames, 65 at most"),
-        (69, "a", "4n \\+ 1 frames, 65 at most"),
+        (6, "a", "4n \\+ 1 frames"),
+        (69, "a", "65 at most"),
         (65, " ", "--caption is empty"),
     ],
 )

@@ -1,0 +1,147 @@
+"""Clips of a real face in a model's sizes: chosen during curation, or framed anew by the export."""
+
+import json
+
+import av
+import cv2
+import numpy as np
+import pytest
+
+from faceloom import config as configs
+from faceloom.building._request import Request
+from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.exports.plan import prepare
+from faceloom.curation.exports.targets import CAPTION
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.workers import FaceWork, FlowWork
+from faceloom.errors import UserError
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.schema import decode_field
+from tests import videos
+from tests.curation.datasets import write_dataset
+from tests.curation.exports.test_exports import export
+
+CHEAP = [
+    "flow.model=none",
+    "face.encoder=none",
+    "sample_video.preset=ultrafast",
+    "window.most=1",
+    "occlusion.hands=false",
+]
+
+
+def curated(folder, frames, config):
+    """A dataset of one source, and the ``meta.json`` of its sample."""
+    clip = Clip("set", "talk", str(videos.write(folder / "source.mp4", frames, rate=30)))
+    ((decision, draft),) = FaceWork(config).decide(clip)
+    assert draft is not None, decision.outcome
+    decision, fields = FlowWork(config).finish(decision, draft)
+    sample = {name: decode_field(name, data) for name, data in fields.items()}
+    write_dataset(folder / "dataset", [[decision]], {clip: sample})
+    DatasetRecord.load(folder / "dataset").model_copy(update={"config": config.model_dump(mode="json")}).save(
+        folder / "dataset"
+    )
+    return folder / "dataset", sample["meta.json"]
+
+
+def first_frame(path):
+    with av.open(str(path)) as container:
+        return container.streams.video[0].frames, next(container.decode(video=0)).to_ndarray(format="rgb24")
+
+
+@pytest.fixture(scope="module")
+def upright(man):
+    """Six seconds, 110×190."""
+    frames = np.concatenate([man, man[:59:-1]])[:, :, 28:138]
+    return np.pad(frames, ((0, 0), (0, 46), (0, 0), (0, 0)), mode="reflect")
+
+
+@pytest.fixture(scope="module")
+def paper(upright, tmp_path_factory):
+    config = configs.load(CurationConfig, "demo", [*CHEAP, "crop.max_pad_share=1"])
+    return curated(tmp_path_factory.mktemp("paper"), upright[:122], config)[0]
+
+
+def test_a_build_judges_a_window_of_the_targets_length_and_shape_and_exports_it(upright, tmp_path):
+    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224,224x128")
+    dataset, meta = curated(tmp_path, upright, request.settings(request.target_settings()))
+    assert (meta["n_valid"], meta["framed"]["size"]) == (49, [128, 224])
+    assert meta["longer"]["pts_s"][0] == meta["pts_s"][0]
+    assert 5 <= np.ptp(meta["longer"]["pts_s"]) < 5.15
+    (row,), told = export(dataset, tmp_path / "export", "musubi")
+    count, frame = first_frame(tmp_path / f"export/videos/{row['clip_id']}.mp4")
+    x, y, w, h = meta["framed"]["crop_xywh"]
+    expected = cv2.resize(upright[round(meta["pts_s"][0] * 30), y : y + h, x : x + w], (128, 224))
+    assert count == 81
+    assert np.abs(frame.astype(int) - expected).mean() < 5
+    assert "1 of 128×224" in told
+
+
+def test_an_upright_clip_of_the_papers_dataset_is_exported_without_its_bars(paper, tmp_path):
+    (row,), told = export(paper, tmp_path / "as before", "musubi", 5)
+    assert (row["message"], "--size 480p" in told) == ("has black bars", True)
+    (row,), _ = export(paper, tmp_path / "out", "folder", 5, size="224x128,128x224")
+    _, frame = first_frame(tmp_path / f"out/clips/{row['clip_id']}.mp4")
+    assert frame.shape == cv2.imread(str(tmp_path / f"out/clips/{row['clip_id']}.png")).shape == (224, 128, 3)
+    assert frame.mean(axis=(0, 2)).min() > 20
+    nose = np.load(tmp_path / f"out/clips/{row['clip_id']}.npy")[0, 0]
+    assert np.abs(nose[:2] - (64, 80)).max() < 25
+
+
+def test_a_crop_that_would_be_enlarged_too_much_is_left_out_with_the_rule(paper, tmp_path):
+    (row,), _ = export(paper, tmp_path / "out", "musubi", 5, size="720x1280")
+    assert row["outcome"] == "left out"
+    assert row["message"].startswith("upscale: the crop would be enlarged")
+
+
+def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_path):
+    poster = np.repeat(cv2.resize(man[0], (130, 108))[None], len(man), axis=0)
+    poster = np.pad(poster, ((0, 0), (18, 18), (22, 22), (0, 0)), mode="edge")
+    wide = np.concatenate([man[:, :, :174], poster], axis=2)
+    dataset, _ = curated(tmp_path, wide, configs.load(CurationConfig, "demo", CHEAP))
+    (row,), _ = export(dataset, tmp_path / "wide", "musubi", size="384x128")
+    assert row["message"].startswith(("poster: ", "face_outside: "))
+    (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128,128x128")
+    x, _, w, _ = json.loads((tmp_path / f"any/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
+    assert (row["width"], x + w < 230) == (128, True)
+
+
+def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):
+    prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224")
+    with pytest.raises(UserError, match=r"another export: 5 frames for musubi \(128×224; wide\)"):
+        prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224", framing="close")
+
+
+class Talk(Measure):
+    """Somebody who pauses only around 0.5 s and 5.56 s."""
+
+    statistics = {"one": ("score", "nothing")}
+
+    def __call__(self, window):
+        return {"one": 1}
+
+    def _spoken(self, shot):
+        return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
+
+
+def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path):
+    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
+    _, meta = curated(tmp_path, upright, with_measures(request.settings(request.target_settings()), [Talk]))
+    assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("options", "told"),
+    [
+        (["--for", "ltx2", "--size", "720x480"], "704x480|736x480"),
+        (["--for", "ltx2", "--frames", "100"], "97"),
+        (["--for", "musubi", "--framing", "far"], "close, upper, wide"),
+        (["--size", "480p"], "name that with --for"),
+    ],
+)
+def test_a_build_refuses_what_the_model_cannot_take_before_any_work(run, tmp_path, options, told):
+    code, _, error = run("build", tmp_path, "--out", tmp_path / "out", *options)
+    assert code == 2
+    assert any(each in error for each in told.split("|"))
+    assert not (tmp_path / "out").exists()
