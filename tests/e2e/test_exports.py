@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from tests.e2e.command import faceloom, tree
+from tests.e2e.command import faceloom, started, tree, wait_until
 
 
 def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_path: Path) -> None:
@@ -20,3 +20,25 @@ def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_p
     (out / "outcomes/part-00001.parquet").unlink()
     faceloom(*command)
     assert tree(out) == whole
+
+
+def test_an_export_with_new_crops_and_skeletons_that_is_killed_ends_with_the_same_bytes(undisturbed, tmp_path):
+    command = (
+        "shards",
+        "export",
+        undisturbed,
+        "--for",
+        "folder",
+        "--size",
+        "192x128,128x128",
+        "--frames",
+        "48",
+        "--out",
+    )
+    faceloom(*command, tmp_path / "whole")
+    with started(*command, tmp_path / "out") as driver:
+        wait_until(lambda: any((tmp_path / "out/clips").glob("*.mp4")), driver)
+    assert not json.loads((tmp_path / "out/export.json").read_text())["complete"]
+    faceloom(*command, tmp_path / "out")
+    assert tree(tmp_path / "out") == tree(tmp_path / "whole")
+    assert len(list((tmp_path / "out/clips").glob("*.npy"))) == 2
