@@ -30,6 +30,8 @@ class Heard:
     flat: int = 0
     energy: float = 0.0
     mixed_energy: float = 0.0
+    start_s: float = 0.0
+    """The time of its first sample in the file."""
 
     def add(self, sound: np.ndarray, rate: int) -> None:
         """Add the next block, float32 ``[channels, n]``."""
@@ -67,6 +69,8 @@ def listen(path: Path) -> Heard:
             for _, alike in groupby(frames, lambda frame: (frame.format.name, frame.layout.name, frame.sample_rate)):
                 in_floats = av.AudioResampler(format="flt")
                 for frame in alike:
+                    if not heard.seconds:
+                        heard.start_s = frame.time or 0.0
                     for block in in_floats.resample(frame):
                         heard.add(samples_of(block), block.sample_rate)
     except av.FFmpegError as error:

@@ -1,6 +1,6 @@
 """Applies the rules of a trainer's loader to a folder that anybody made, before the training.
 
-Videos are measured by their headers and the times of their packets. Only decord decodes them, if that is asked for.
+Videos are measured by their headers and the times of their packets. Only decord decodes them all, if that is asked for.
 """
 
 import filecmp
@@ -14,19 +14,22 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation.exports._listening import listen
+from faceloom.curation.exports._tracks import track_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
 from faceloom.curation.exports.loaders import AT_START, ON_ROW
 from faceloom.curation.exports.rows import Fault, Row
 from faceloom.curation.exports.targets import TEXTS, Part, Target
 from faceloom.curation.footage.given_files import image_size
-from faceloom.curation.footage.video import VideoError, skim
+from faceloom.curation.footage.video import VideoError, probe, skim
 from faceloom.errors import UserError
 from faceloom.shards.decord_reader import import_decord
 
 _RATE = 0.005
 """By which share the rate of a video may differ: 23.976 and 29.97 pass as 24 and 30."""
 _SHAPE = 0.01
+_CROPPED, _ENLARGED = 0.1, 1.1
+"""The share of a picture that its bucket may cut off, and the factor by which it may enlarge it."""
 _PIXELS = 512 * 512
 """In the shape that a trainer gives to all videos, if its ``one_shape`` is set."""
 _SPEED = "learns the wrong speed of motion"
@@ -147,7 +150,7 @@ class _Video:
     def __init__(self, column: str, path: Path) -> None:
         self.column, self.path, self.ending = column, path, path.suffix.lower()
         self.width, self.height, times = _skim(str(path))
-        self.frames = len(times)
+        self.frames, self.start_s = len(times), float(times[0])
         lasts = float(times[-1] - times[0])
         self.fps = (self.frames - 1) / lasts if lasts > 0 else 0.0
         steady = times[0] + np.arange(self.frames) * (lasts / max(self.frames - 1, 1))
@@ -165,6 +168,12 @@ def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing) -> Iter
         )
     elif target.loader.spreads and video.frames > needed:
         yield Fault(f"{has}, not {needed}", f"spreads {frames} over all of it, too fast", f"cut it to {needed}")
+    yield from _of_picture(video, listing)
+    if target.loader.mute:
+        named = cells.get(target.loader.audio_column)
+        listed = listing.root / named if isinstance(named, str) else None
+        seconds = min(video.frames, needed) / (video.fps or listing.fps)
+        yield from track_faults(video.path, listed, video.start_s, seconds, target.loader)
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
             stated = int(cells["width"]), int(cells["height"])
@@ -176,6 +185,25 @@ def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing) -> Iter
             yield Fault(what, "cuts it to the wrong shape", "write those of the video")
 
 
+def _of_picture(video: _Video, listing: Listing) -> Iterator[Fault]:
+    """Faults of how the video is turned, cropped and scaled."""
+    if listing.target.loader.sideways and (degrees := probe(str(video.path)).rotation_deg):
+        what = f"{video.column} has a tag that turns it by {min(degrees, 360 - degrees)}°"
+        yield Fault(what, "ignores it, and learns turned faces", "encode it again, upright")
+    if listing.bucket is None:
+        return
+    frames = round(video.frames * listing.fps / (video.fps or listing.fps))
+    width, height = listing.bucket((video.width, video.height), frames)
+    smaller, larger = sorted((width / video.width, height / video.height))
+    what = f"{video.column} is {video.width}x{video.height}, its bucket {width}x{height}"
+    if (lost := 1 - smaller / larger) > _CROPPED:
+        yield Fault(what, f"cuts off {100 * lost:.0f} % of it", "add a bucket of its shape")
+    elif larger > _ENLARGED:
+        yield Fault(
+            what, f"enlarges it {larger:.1f} times, and learns the blur", "take a smaller bucket, or a larger video"
+        )
+
+
 def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
     fps, loader = listing.fps, listing.target.loader
     if loader.videos and video.ending not in loader.videos:
@@ -184,7 +212,11 @@ def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
         if video.fps < fps * (1 - _RATE):
             what = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
             yield Fault(what, loader.repeats, f"make a video of {fps:g} per second")
-    elif video.fps and abs(video.fps / fps - 1) > _RATE:
+        elif loader.counts_time and not video.steady:
+            yield Fault(
+                f"{video.column} has a variable frame rate", _SPEED, f"convert it to {fps:g} per second, constant"
+            )
+    elif video.fps and not loader.any_rate and abs(video.fps / _stride(video, listing) / fps - 1) > _RATE:
         what = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
         yield Fault(what, _SPEED, f"convert it to {fps:g} per second")
     elif not video.steady:
@@ -194,9 +226,15 @@ def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
 def _needed(video: _Video, listing: Listing) -> int:
     """How many frames a video needs."""
     frames = listing.target.written(listing.frames)
+    if listing.target.loader.counts_time and video.fps:
+        return math.ceil(frames * video.fps / listing.fps - 0.05)  # Matroska's times are rounded
     if listing.target.loader.repeats and video.fps > listing.fps * (1 + _RATE):
         return round((frames - 1) * video.fps / listing.fps) + 1
-    return frames
+    return frames * _stride(video, listing)
+
+
+def _stride(video: _Video, listing: Listing) -> int:
+    return max(1, round(video.fps / listing.fps)) if listing.target.loader.strides else 1
 
 
 def _of_other(column: str, part: Part, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:

@@ -8,15 +8,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.exports.loaders import AT_START, MUSUBI
+from faceloom.curation.exports._configurations import Bucket, Folder, folders_in, usual_name
+from faceloom.curation.exports.loaders import AT_START
 from faceloom.curation.exports.rows import Fault, Row, beside, listed
 from faceloom.curation.exports.targets import Target
 from faceloom.errors import UserError
 
 _LISTS = (".json", ".jsonl", ".csv")
-_SETTINGS = "dataset.toml"
-_LINES = replace(MUSUBI, beside="", lists=(".jsonl",))
-"""musubi-tuner reading a list in the place of a folder."""
 
 
 @dataclass(frozen=True)
@@ -31,10 +29,12 @@ class Listing:
     """How many frames per second its videos need."""
     root: Path
     """What the paths of files are relative to."""
+    bucket: Bucket | None = None
+    """None if the trainer's configuration is not known, or keeps the shape of each video."""
 
 
 def listings(given: Path, target: Target, frames: int | None) -> Iterator[Listing]:
-    """What the trainer reads in a folder or, if ``given`` is a file, of a list or of musubi-tuner's settings.
+    """What the trainer reads in a folder or, if ``given`` is a file, of a list or of its configuration.
 
     Without ``frames``, as many are trained on as the settings say, or the model usually takes. Raises :class:`UserError` if
     there is nothing to read.
@@ -46,14 +46,26 @@ def listings(given: Path, target: Target, frames: int | None) -> Iterator[Listin
     usual = frames or target.usual_frames
     if target.loader.lists:
         path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
-        target = _with_optional(path, target)
+        target = _with_optional(path, _as_named(path, target))
         yield Listing(listed(path, target), target, usual, target.fps, path.parent)
-    elif target.settings is not None and (given.is_file() or (given / _SETTINGS).is_file()):
-        yield from _datasets(given if given.is_file() else given / _SETTINGS, target, frames)
+    elif target.loader.settings and (path := given if given.is_file() else given / usual_name(target)).is_file():
+        yield from (_datasets if target.loader.settings == "musubi" else _configured)(path, target, frames)
     elif given.is_dir():
         yield Listing(_found(given, target), target, usual, target.fps, Path())
     else:
         raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
+
+
+def _as_named(path: Path, target: Target) -> Target:
+    """The target with the former names of its columns, if the list has those."""
+    for column, former in target.loader.former_columns.items():
+        other = replace(
+            target, columns={former if name == column else name: part for name, part in target.columns.items()}
+        )
+        first = next((row.cells for row in listed(path, other) if row.cells), {})
+        if former in first and column not in first:
+            target = other
+    return target
 
 
 def _with_optional(path: Path, target: Target) -> Target:
@@ -86,11 +98,39 @@ def _found(folder: Path, target: Target) -> Iterator[Row]:
         yield Row(str(folder), None, (Fault("has no videos", "has nothing to read", "give another folder"),))
 
 
+def _faulty(path: Path, target: Target, fault: Fault) -> Listing:
+    return Listing(iter([Row(path.name, None, (fault,))]), target, 1, target.fps, Path())
+
+
+def _absent(folder: Path) -> Fault:
+    return Fault(f"{folder} does not exist, seen from {Path.cwd()}", "finds no videos", "write the absolute path")
+
+
+def _configured(path: Path, target: Target, frames: int | None) -> Iterator[Listing]:
+    """The folders of a configuration of ai-toolkit or diffusion-pipe."""
+    for found in folders_in(path, target):
+        if not isinstance(found, Folder):
+            yield _faulty(path, target, found)
+        elif not found.path.is_dir():
+            yield _faulty(path, target, _absent(found.path))
+        else:
+            reader = replace(target, loader=found.loader)
+            yield Listing(_found(found.path, reader), reader, frames or found.frames, target.fps, Path(), found.bucket)
+
+
+def _one_bucket(dataset: dict[str, Any]) -> Bucket | None:
+    """Without ``enable_bucket``, musubi-tuner crops all videos to its resolution."""
+    match dataset.get("enable_bucket"), dataset.get("resolution"):
+        case None | False, [int(width), int(height)] if min(width, height) > 0:
+            return lambda _size, _frames: (width, height)
+    return None
+
+
 def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listing]:
     """The datasets of musubi-tuner's settings. Relative paths in them count from where the trainer is started."""
 
     def faulty(what: str, effect: str, remedy: str) -> Listing:
-        return Listing(iter([Row(path.name, None, (Fault(what, effect, remedy),))]), target, 1, target.fps, Path())
+        return _faulty(path, target, Fault(what, effect, remedy))
 
     try:
         settings = tomllib.loads(path.read_text("utf-8"))
@@ -100,7 +140,7 @@ def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listin
         return
     if not any("video_directory" in each or "video_jsonl_file" in each for each in datasets):
         yield faulty("names no videos", "trains on images only", "add video_directory to a dataset")
-    caches = set()
+    caches, example = set(), f"target_frames = [{target.usual_frames}]"
     for own in datasets:
         dataset = general | own
         folder, table = dataset.get("video_directory"), dataset.get("video_jsonl_file")
@@ -113,35 +153,43 @@ def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listin
             yield faulty(f"cache_directory is {cache} twice", AT_START, "give each dataset its own")
         caches.add(cache)
         trained, rate = dataset.get("target_frames", [1]), dataset.get("source_fps", float(target.fps))
+        if target.loader.repeats:
+            rate = float(target.fps)  # it goes by the times of the frames
         if not (isinstance(trained, list) and trained and all(type(number) is int for number in trained)):
-            yield faulty(f"target_frames is {trained}", AT_START, "write target_frames = [81]")
+            yield faulty(f"target_frames is {trained}", AT_START, f"write {example}")
             continue
         if not isinstance(rate, float):
             yield faulty(f"source_fps is {rate}", AT_START, "write it with a decimal point, such as 24.0")
             continue
         if dataset.get("frame_extraction") == "full":
-            trained = [1]  # it takes videos of any length
+            trained = [target.fewest]  # it takes videos of any length
         elif max(trained) == 1:
-            yield faulty("target_frames is missing", "trains one frame of each video", "add target_frames = [81]")
+            yield faulty("target_frames is missing", "trains one frame of each video", f"add {example}")
         elif not all(target.takes(number) for number in trained):
-            yield faulty(f"target_frames is {trained}", "rounds it down", f"take {target.lengths}")
+            yield faulty(
+                f"target_frames is {trained}",
+                "rounds it down" if target.most is None else "rounds it down, or stops",
+                f"take {target.lengths}",
+            )
         if rate < target.fps:
             what = f"source_fps is {rate:g}, less than the model's {target.fps}"
             yield faulty(what, "leaves out every video", f"convert the videos to {target.fps} and delete source_fps")
             rate = float(target.fps)
         source = Path(str(folder or table))
         if not source.exists():
-            yield faulty(
-                f"{source} does not exist, seen from {Path.cwd()}", "finds no videos", "write the absolute path"
-            )
+            yield _faulty(path, target, _absent(source))
             continue
+        lines = replace(target.loader, beside="", lists=(".jsonl",))
         reader = (
-            target if folder else replace(target, loader=_LINES, columns={"video_path": "video", "caption": "caption"})
+            target if folder else replace(target, loader=lines, columns={"video_path": "video", "caption": "caption"})
         )
         rows = _found(source, target) if folder else listed(source, reader, ".jsonl")
         # From a higher rate, the trainer drops frames.
         needed = math.ceil(((frames or max(trained)) - 1) * rate / target.fps) + 1
-        yield Listing(rows, reader, needed, rate, Path())
+        if target.takes_samples:
+            yield Listing(rows, reader, needed, rate, Path())
+        else:  # for MiniMax-H3, paths count from the list
+            yield Listing(rows, reader, needed, rate, Path() if folder else source.parent, _one_bucket(dataset))
 
 
 def exported_frames(folder: Path, trainer: str) -> tuple[int | None, int | None]:

@@ -59,12 +59,18 @@ class Loader:
     """Whether it tells the model the rate of each video."""
     counts_time: bool = False
     """Whether it resamples by the mean rate, and rounds the number of frames down."""
+    strides: bool = False
+    """Whether it takes every n-th frame of a faster video, with a whole n."""
     sideways: bool = False
     """Whether it ignores the tag that says how a video is turned."""
     mute: str = ""
     """For a video without audio, if it trains on the video's own track."""
     ignores_start: bool = False
     """Whether it reads the track from its first sample, even if the frames begin at another time."""
+    audio_column: str = ""
+    """Column of its list that may name an audio file, which it takes instead of the track."""
+    former_columns: Mapping[str, str] = field(default_factory=dict)
+    """Other names that it accepts, by column."""
     sidecars: frozenset[str] = frozenset()
     """Endings of audio files that it takes instead of the track, if they have the video's name."""
     images: str = ""
@@ -145,6 +151,7 @@ MUSUBI_H3 = replace(
     repeats=_TWICE,
     mute=_PICTURE_ONLY,
     short_sound="stops",
+    audio_column="audio_path",
     sidecars=frozenset({".aac", ".flac", ".m4a", ".mp3", ".ogg", ".opus", ".wav"}),
 )
 LTX2 = Loader(
@@ -157,6 +164,8 @@ LTX2 = Loader(
     absent=_PANDAS,
     any_rate=True,
     sideways=True,
+    audio_column="audio",
+    former_columns={"video": "media_path"},
     mute="leaves it out of a training with audio",
     ignores_start=True,
 )
@@ -179,7 +188,7 @@ AI_TOOLKIT_AUDIO = replace(
 DIFFUSION_PIPE = Loader(
     broken="leaves it out",
     short="leaves it out, or puts it in a shorter bucket",
-    videos=MUSUBI.videos | {".gif", ".ts", ".3gp"},
+    videos=MUSUBI.videos | {".gif", ".ts", ".mts", ".3gp"},
     beside=".txt",
     repeats=_TWICE,
     counts_time=True,

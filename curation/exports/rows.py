@@ -22,6 +22,7 @@ _SPACE = re.compile(r"[ \t\n\r]*")
 _OTHER_VIDEOS = frozenset(
     {".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"}
 )
+_IMAGES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
 
 
 @dataclass(frozen=True)
@@ -77,17 +78,43 @@ def listed(path: Path, target: Target, form: str = "") -> Iterator[Row]:
 
 
 def beside(folder: Path, target: Target) -> Iterator[Row]:
-    """The videos of a folder, each with the caption from the file beside it."""
+    """The videos of a folder, each with the caption from the file beside it, and other files that the trainer would open."""
+    loader, captions = target.loader, None
+    if loader.all_captions and (folder / loader.all_captions).exists():
+        try:
+            captions = dict(json.loads((folder / loader.all_captions).read_text("utf-8")).items())
+        except (ValueError, AttributeError):
+            yield _of_list(folder / loader.all_captions, "is not a JSON object", 'write {"a.mp4": ["its caption"], …}')
+            return
     for place, folders, names in os.walk(folder):
-        folders[:] = sorted(folders) if target.loader.subfolders else []
-        for name in sorted(names):
+        hidden = {name for name in (*folders, *names) if loader.hides and (name.startswith(".") or name == "_controls")}
+        folders[:] = sorted(set(folders) - hidden) if loader.subfolders else []
+        for name in sorted(set(names) - hidden):
             path = Path(place, name)
             ending = path.suffix.lower()
             shown = str(path.relative_to(folder))
-            if ending in target.loader.videos:
-                yield _with_caption(path, shown, target)
-            elif ending in _OTHER_VIDEOS:
+            if ending in loader.videos:
+                yield _with_caption(path, shown, target) if captions is None else _captioned(path, captions, target)
+            elif ending in _OTHER_VIDEOS and loader.skips is None:
                 yield Row(shown, None, (Fault(f"is a {ending} file", "leaves it out", "convert it to MP4"),))
+            elif ending in _IMAGES and loader.images:
+                yield Row(shown, None, (Fault("is an image", loader.images, "move it away, unless you want that"),))
+            elif loader.skips is not None and path.suffix not in loader.skips:
+                fault = Fault("is no video", "opens it as an image, and leaves it out if it is none", "move it away")
+                yield Row(shown, None, (fault,))
+
+
+def _captioned(video: Path, captions: Mapping[str, Any], target: Target) -> Row:
+    """The row of a video whose folder has one file with the captions of all."""
+    loader, own = target.loader, captions.get(video.name)
+    if own is None:
+        what = f"is not in {loader.all_captions}, which displaces all {loader.beside} files"
+        fault = Fault(what, loader.no_caption or loader.broken, "add it there, or delete that file")
+    elif not isinstance(own, list) or not own:
+        fault = Fault(f"has no list of captions in {loader.all_captions}", AT_START, 'write ["its caption"]')
+    else:
+        return Row(video.name, {"video": str(video), "caption": own[0]})
+    return Row(video.name, {"video": str(video)}, (fault,))
 
 
 def _of_list(path: Path, what: str, remedy: str) -> Row:
