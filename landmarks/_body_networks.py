@@ -77,6 +77,12 @@ class Hand:
     points: np.ndarray
     presence: float
     right: float
+    seen_in: Square
+
+    @property
+    def side(self) -> int:
+        """0 if it looks like a left hand, 1 if like a right one."""
+        return int(self.right > 0.5)
 
     @property
     def square(self) -> Square:
@@ -110,7 +116,7 @@ class BodyNetworks:
     def hand(self, frame: Pyramid, square: Square) -> Hand:
         """What the network makes of ``square``, in which the fingers should point up."""
         values, presence, right, _ = self._hand(square.cut(frame, _HAND_PX, cv2.BORDER_REPLICATE))
-        return Hand(square.placed(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item())
+        return Hand(square.placed(values.reshape(21, 3)[:, :2], _HAND_PX), presence.item(), right.item(), square)
 
     def palms(self, frame: Pyramid, centre: np.ndarray, side: float) -> list[Square]:
         """A square for :meth:`hand` at each palm in the square of ``side`` px around ``centre[2]``, the clearest first."""

@@ -1,9 +1,14 @@
 """Finds one person's skeleton in frame after frame, starting from their face. Nothing is smoothed here."""
 
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
 import numpy as np
 
 from faceloom.landmarks._body_networks import Body, BodyNetworks, Hand, Pyramid, Square
-from faceloom.landmarks._skeleton import BODY, HANDS, HEAD, POINTS, WRISTS
+from faceloom.landmarks._skeleton import BODY, HANDS, HEAD, MIN_CONFIDENCE, POINTS, WRISTS
+from faceloom.landmarks._steadying import runs
 from faceloom.landmarks.landmarker import Box, Landmarker
 
 # MediaPipe's point for each of Wan's 20. The neck is made of the shoulders later.
@@ -16,13 +21,27 @@ _FACE_PX = 128  # a face is shrunk to no less than this
 _EAR_HIDDEN = 0.7  # sine of the head's turn at which the far ear is gone
 
 # Lengths are in faces, from forehead to chin.
-_HIPS_BELOW, _BODY_RADIUS = 3.2, 5.2
-_MAX_FACE_DISTANCE = 0.5
+_HIPS_BELOW, _BODY_RADIUS = 3.2, 5.2  # of a first guess
+_MAX_FACE_DISTANCE = 0.5  # further off, the body is somebody else's
 _MAX_WRIST_DISTANCE = 0.8
-_PALM_SEARCH = 3.0
+_MAX_HAND_DISTANCE = 1.2
+_PALM_SEARCH = 3.0  # the side of the square that is searched
 
-_MIN_WRIST = 0.3
-_MIN_HAND = 0.6
+_MIN_WRIST, _MIN_HAND = 0.3, 0.6  # probabilities: to search at a wrist, and to accept a hand
+_BODY_SLACK, _HAND_SLACK = 0.06, 0.03  # in sides of their squares
+_SAME_HAND, _SAME_PALM = 0.12, 0.35  # distances of points and of centres, in sides of the hand's square
+_FACE_SEARCH_EVERY = 2  # looks
+
+_WRONG_SIDE = 0.8  # mean probability of the other side at which a hand on a wrist is taken for a neighbour's
+_BARE_WRIST_POWER = 3  # the network gives up to 0.8 to wrists that it guesses; cubed, that is 0.5
+
+
+@dataclass(frozen=True)
+class Look:
+    """What was found in one frame: ``body[20, 3]``, and the left and the right hand."""
+
+    body: np.ndarray
+    hands: list[Hand | None]
 
 
 class Tracker:
@@ -32,27 +51,23 @@ class Tracker:
         self._networks, self._faces = networks, faces
         self._face: Box | None = None
         self._square: Square | None = None
-        self._hands: list[Hand | None] = [None, None]
+        self._looks: list[Look] = []
 
-    def look(self, pixels: np.ndarray, expected: Box) -> np.ndarray:
-        """The skeleton ``[62, 3]`` in ``pixels`` (uint8 RGB ``[H, W, 3]``) of the person whose face is near ``expected``.
-
-        What was not found has a confidence of 0. Points may lie outside the frame.
-        """
-        frame, points = Pyramid(pixels), np.zeros((POINTS, 3))
+    def look(self, pixels: np.ndarray, expected: Box) -> None:
+        """Find the person whose face is near ``expected`` in the next frame, uint8 RGB ``[H, W, 3]``."""
+        frame, points = Pyramid(pixels), np.zeros((BODY.stop, 3))
         head = self._head(frame, expected)
         face = self._face or expected
         body = self._body(frame, face)
         if body is not None:
-            points[BODY] = np.column_stack([body.points, body.seen])[_FROM_BODY]
+            points[:] = np.column_stack([body.points, body.seen])[_FROM_BODY]
         if head is not None:
             points[HEAD] = head
-        self._hands = [None, None] if body is None else self._both_hands(frame, body, _size(face))
-        for hand, rows, wrist in zip(self._hands, HANDS, WRISTS, strict=True):
-            if hand is not None:
-                points[rows, :2], points[rows, 2] = hand.points, hand.presence
-                points[wrist] = points[rows][0]
-        return points
+        self._looks.append(Look(points, self._both_hands(frame, body, face)))
+
+    def skeletons(self) -> np.ndarray:
+        """``[N, 62, 3]``, one for each look. What was not found has a confidence of 0. Points may lie outside the frame."""
+        return assembled(self._looks)
 
     def _head(self, frame: Pyramid, expected: Box) -> np.ndarray | None:
         """Nose, eyes and ears ``[5, 3]`` from the face mesh, which places them far better than the body's network."""
@@ -71,14 +86,16 @@ class Tracker:
         return None
 
     def _body(self, frame: Pyramid, face: Box) -> Body | None:
-        body = self._body_in(frame, self._square, face) if self._square else None
+        square = self._square
+        body = square and self._body_in(frame, square, face)
         if body is None:
             # An upright body below the face is near enough for the network to say where it really is.
             size = _size(face)
-            below = Square(np.add(face.centre, (0, _HIPS_BELOW * size)), np.array([0, -_BODY_RADIUS * size]))
-            first = self._body_in(frame, below, face)
-            body = first and (self._body_in(frame, first.square, face) or first)
-        self._square = body.square if body else None
+            square = Square(np.add(face.centre, (0, _HIPS_BELOW * size)), np.array([0, -_BODY_RADIUS * size]))
+            body = self._body_in(frame, square, face)
+            if body and (better := self._body_in(frame, body.square, face)):
+                square, body = body.square, better
+        self._square = _dragged(square, body.square, _BODY_SLACK) if square and body else None
         return body
 
     def _body_in(self, frame: Pyramid, square: Square, face: Box) -> Body | None:
@@ -88,32 +105,93 @@ class Tracker:
         distance = np.hypot(*(body.points[_BODY_FACE].mean(axis=0) - face.centre))
         return body if distance <= _MAX_FACE_DISTANCE * _size(face) else None
 
-    def _both_hands(self, frame: Pyramid, body: Body, size: float) -> list[Hand | None]:
-        hands = [self._hand(frame, body, side, size) for side in (0, 1)]
+    def _both_hands(self, frame: Pyramid, body: Body | None, face: Box) -> list[Hand | None]:
+        hands: list[Hand | None] = []
+        for side, last in enumerate(self._looks[-1].hands if self._looks else [None, None]):
+            hand = self._networks.hand(frame, _dragged(last.seen_in, last.square, _HAND_SLACK)) if last else None
+            if hand is None or not _belongs(hand, side, body, face):
+                hand = self._hand_at_wrist(frame, side, body, face) if body else None
+            hands.append(hand)
+        # In a close-up, the body's network misses a hand whose arm is outside the picture.
+        lost = [side for side in (0, 1) if hands[side] is None and not _wrist_seen(body, side)]
+        if lost and len(self._looks) % _FACE_SEARCH_EVERY == 0:
+            for palm in self._networks.palms(frame, np.array(face.centre), _PALM_SEARCH * _size(face))[:2]:
+                if all(
+                    math.dist(palm.centre, known.square.centre) > _SAME_PALM * palm.side for known in hands if known
+                ):
+                    hand = self._networks.hand(frame, palm)
+                    if hand.side in lost and hands[hand.side] is None and _belongs(hand, hand.side, body, face):
+                        hands[hand.side] = hand
         left, right = hands
-        if left and right and np.linalg.norm(left.points - right.points, axis=1).mean() < 0.12 * left.square.side:
-            hands[int(left.right + right.right < 1)] = None  # one hand was found twice
+        if left and right and _same(left, right):
+            hands[int(left.right + right.right < 1)] = None
         return hands
 
-    def _hand(self, frame: Pyramid, body: Body, side: int, size: float) -> Hand | None:
-        wrist, *fingers = body.points[_BODY_HANDS[side]]
-        centre = np.mean(fingers, axis=0)
-
-        def fitted(square: Square) -> Hand | None:
-            if np.hypot(*(square.centre - centre)) > 2 * _MAX_WRIST_DISTANCE * size:
-                return None
-            hand = self._networks.hand(frame, square)
-            near = np.hypot(*(hand.points[0] - wrist)) <= _MAX_WRIST_DISTANCE * size
-            return hand if near and hand.presence >= _MIN_HAND else None
-
-        last = self._hands[side]
-        if last and (hand := fitted(last.square)):
-            return hand
+    def _hand_at_wrist(self, frame: Pyramid, side: int, body: Body, face: Box) -> Hand | None:
+        centre, size = body.points[_BODY_HANDS[side][1:]].mean(axis=0), _size(face)
         inside = (centre > -0.2 * size).all() and (centre < frame.size + 0.2 * size).all()
         if body.seen[_BODY_HANDS[side]].max() < _MIN_WRIST or not inside:
             return None
         palms = self._networks.palms(frame, centre, _PALM_SEARCH * size)
-        return fitted(min(palms, key=lambda palm: np.hypot(*(palm.centre - centre)))) if palms else None
+        if not palms:
+            return None
+        hand = self._networks.hand(frame, min(palms, key=lambda palm: math.dist(palm.centre, centre)))
+        return hand if _belongs(hand, side, body, face) else None
+
+
+def assembled(looks: Sequence[Look]) -> np.ndarray:
+    """The skeletons ``[N, 62, 3]`` of consecutive looks.
+
+    One look often mistakes a left hand for a right one, so all looks at a hand decide together. A hand of the other side
+    changes sides if no wrist holds it, and is dropped if one does.
+    """
+    points = np.zeros((len(looks), POINTS, 3))
+    for row, look in zip(points, looks, strict=True):
+        row[BODY] = look.body
+    held = points[:, WRISTS, 2] >= MIN_CONFIDENCE
+    points[:, WRISTS, 2] **= _BARE_WRIST_POWER
+    found = np.array([[hand is not None for hand in look.hands] for look in looks]).reshape(-1, 2)
+    for side in (0, 1):
+        for first, end in runs(found[:, side]):
+            hands = [hand for look in looks[first:end] if (hand := look.hands[side])]
+            other = abs(np.mean([hand.right for hand in hands]) - side)
+            free = held[first:end, side].mean() <= 0.5 and not (found | held)[first:end, 1 - side].any()
+            to = 1 - side if free and other > 0.5 else side
+            if to != side or other <= _WRONG_SIDE:
+                points[first:end, HANDS[to], :2] = [hand.points for hand in hands]
+                points[first:end, HANDS[to], 2] = [[hand.presence] for hand in hands]
+                points[first:end, WRISTS[to]] = points[first:end, HANDS[to].start]
+    return points
+
+
+def _dragged(square: Square, wanted: Square, slack: float) -> Square:
+    """Move ``square`` only as far as it takes to be within ``slack`` sides of ``wanted``.
+
+    The points depend on the square, and the square on the points. If it followed freely, a still body would shake.
+    """
+    distance = max(math.dist(square.centre, wanted.centre), math.dist(square.up, wanted.up))
+    share = 1 - slack * square.side / max(distance, slack * square.side)
+    return Square(square.centre + share * (wanted.centre - square.centre), square.up + share * (wanted.up - square.up))
+
+
+def _belongs(hand: Hand, side: int, body: Body | None, face: Box) -> bool:
+    """Whether this is the person's left (0) or right (1) hand: at that wrist, or near the face if the wrist is not seen."""
+    if hand.presence < _MIN_HAND:
+        return False
+    if body and _wrist_seen(body, side):
+        return math.dist(hand.points[0], body.points[_BODY_HANDS[side][0]]) <= _MAX_WRIST_DISTANCE * _size(face)
+    places = [face.centre, body.points[_BODY_HANDS[side][0]]] if body else [face.centre]
+    distance = min(math.dist(hand.points.mean(axis=0), place) for place in places)
+    return distance <= _MAX_HAND_DISTANCE * _size(face)
+
+
+def _wrist_seen(body: Body | None, side: int) -> bool:
+    return body is not None and bool(body.seen[_BODY_HANDS[side][0]] >= MIN_CONFIDENCE)
+
+
+def _same(hand: Hand, other: Hand) -> bool:
+    """Whether one hand was found twice."""
+    return bool(np.linalg.norm(hand.points - other.points, axis=1).mean() < _SAME_HAND * hand.square.side)
 
 
 def _size(face: Box) -> float:

@@ -4,7 +4,7 @@ import numpy as np
 from scipy.linalg import solveh_banded
 from scipy.ndimage import maximum_filter1d
 
-from faceloom.landmarks._skeleton import HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS
+from faceloom.landmarks._skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
 
 _SURE, _POSSIBLE = 0.7, 0.4  # a point is shown while it is possible, if it is sure at some time in between
 _MAX_GAP_S, _MIN_SHOWN_S = 0.25, 0.25
@@ -27,13 +27,16 @@ def steady(looks: np.ndarray, every: int, frames: int, fps: float, face_px: floa
     shown = _shown(found & _within(looks, size, _EDGE), (looks[..., 2] >= _SURE) & _within(looks, size, 0), fps / every)
     for index in range(POINTS):
         hz = (_HEAD_HZ, _HEAD_HZ_PER_SPEED) if index in HEAD else (_BODY_HZ, _BODY_HZ_PER_SPEED)
-        for first, end in _runs(shown[:, index]):
+        for first, end in runs(shown[:, index]):
             span = slice(first * every, frames if end == len(looks) else (end - 1) * every + 1)
             known = first + np.flatnonzero(found[first:end, index])
             at, values = (known - first) * every, looks[known, index]
             length = span.stop - span.start
             points[span, index, :2] = _smooth(at, values[:, :2] / face_px, length, every, fps, *hz) * face_px
             points[span, index, 2] = np.interp(np.arange(length), at, values[:, 2].clip(MIN_CONFIDENCE, 1))
+    for hand, wrist in zip(HANDS, WRISTS, strict=True):
+        joined = points[:, hand.start, 2] > 0
+        points[joined, wrist] = points[joined, hand.start]
     return _finished(points, points[..., 2] > 0, size)
 
 
@@ -63,10 +66,10 @@ def _shown(possible: np.ndarray, sure: np.ndarray, rate: float) -> np.ndarray:
     """In which looks ``[N, 62]`` each point is shown: without short gaps, and never for just a moment."""
     shown = possible.copy()
     for column in shown.T:
-        for first, end in _runs(~column):
+        for first, end in runs(~column):
             if first > 0 and end < len(column) and end - first <= _MAX_GAP_S * rate:
                 column[first:end] = True
-        for first, end in _runs(column):
+        for first, end in runs(column):
             if end - first < min(_MIN_SHOWN_S * rate, len(column)):
                 column[first:end] = False
     return _runs_with(shown, sure)
@@ -76,12 +79,12 @@ def _runs_with(possible: np.ndarray, sure: np.ndarray) -> np.ndarray:
     """The runs in each column of ``possible[N, P]`` in which ``sure[N, P]`` is true at least once."""
     kept = np.zeros_like(possible)
     for index, column in enumerate(possible.T):
-        for first, end in _runs(column):
+        for first, end in runs(column):
             kept[first:end, index] = sure[first:end, index].any()
     return kept
 
 
-def _runs(flags: np.ndarray) -> list[list[int]]:
+def runs(flags: np.ndarray) -> list[list[int]]:
     """The first index and the end of each run of True."""
     return list(np.flatnonzero(np.diff(flags, prepend=False, append=False)).reshape(-1, 2).tolist())
 

@@ -41,24 +41,23 @@ class Follower:
         self._tracker, self._fps = tracker, fps
         self._every = max(int(fps / _MIN_LOOKS_PER_S), 1)
         self._frames, self._size = 0, (0, 0)
-        self._looks: list[np.ndarray] = []
         self._faces_px: list[float] = []
 
     def add(self, frame: np.ndarray, face_box: Sequence[float] | np.ndarray) -> None:
         """Take the next source frame, uint8 RGB ``[H, W, 3]``, with the box x0, y0, x1, y1 in px of the person's face."""
         if self._frames % self._every == 0:
             face = Box(*map(float, face_box))
-            self._looks.append(self._tracker.look(frame, face))
+            self._tracker.look(frame, face)
             self._faces_px.append(max(face.width, face.height, 1))
             self._size = frame.shape[1], frame.shape[0]
         self._frames += 1
 
     def points(self) -> np.ndarray:
         """Float32 ``[T, 62, 3]``: x, y in px of the source, and a confidence of at least 0.5. Hidden points are all zero."""
-        if not self._looks:
+        if not self._frames:
             return np.zeros((0, POINTS, 3), np.float32)
         face_px = float(np.median(self._faces_px))
-        return steady(np.stack(self._looks), self._every, self._frames, self._fps, face_px, self._size)
+        return steady(self._tracker.skeletons(), self._every, self._frames, self._fps, face_px, self._size)
 
 
 def in_crop(points: np.ndarray, crop_xywh: Sequence[float], size: tuple[int, int]) -> np.ndarray:
