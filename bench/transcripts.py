@@ -101,7 +101,9 @@ def speak(text: str, voice: str = "en-us", seed: int = 0) -> Spoken:
         zero_s, length_s, pause_s = sum(map(len, parts)) / SOUND_RATE, len(sound) / SOUND_RATE, rng.uniform(0.3, 1.5)
         found = list(re.finditer(r"\S+", sentence))
         # espeak-ng says some pairs, such as "in the", as one word. The start of the second is then interpolated.
-        known = {at: s for at, s in starts.items() if at in {word.start() for word in found}} | {len(sentence): length_s}
+        known = {at: s for at, s in starts.items() if at in {word.start() for word in found}} | {
+            len(sentence): length_s
+        }
         times_s = np.interp([*(word.start() for word in found), len(sentence)], [*known], [*known.values()]) + zero_s
         words += [Word(f" {word[0]}", *times_s[i : i + 2].tolist()) for i, word in enumerate(found)]
         pauses_s.append(zero_s + length_s + pause_s / 2)
@@ -184,17 +186,16 @@ def recordings() -> list[Spoken]:
 
 def main() -> None:
     """Print a row for each model, and one for plain Whisper."""
-    import torch
-
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--models", nargs="+", default=[CPU_MODEL], help="folders, or ids on the hub")
     parser.add_argument("--no-plain", action="store_true", help="leave out plain Whisper, which takes longer")
     arguments = parser.parse_args()
-    torch.set_num_threads(1)
     spoken, count = recordings(), round(_WITHOUT_S * SOUND_RATE)
     without = np.zeros(count, np.float32), noise(count), music(count)
     seconds, words = sum(len(s.audio) for s in spoken) / SOUND_RATE, sum(len(s.said.words) for s in spoken)
-    print(f"{words} words in {seconds:.0f} s\n\n| model | errors | clips | starts | pauses | CPU | invented |\n{'|---' * 7}|")
+    print(
+        f"{words} words in {seconds:.0f} s\n\n| model | errors | clips | starts | pauses | CPU | invented |\n{'|---' * 7}|"
+    )
     for model in arguments.models:
         measure = Transcription(model=model)
         tools, began = measure.load("cpu"), time.process_time()

@@ -52,6 +52,7 @@ class Whisper:
         from tokenizers import Tokenizer
         from transformers import WhisperFeatureExtractor, WhisperForConditionalGeneration
 
+        torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
         self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of the measure transcript")
         model, report = WhisperForConditionalGeneration.from_pretrained(
             folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True

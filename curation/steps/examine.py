@@ -255,13 +255,14 @@ def _examine(
     def measured(window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
         view = shots.view(window, reader)
-        view.clip_s = config.export.seconds
+        view.clip_s, view.longer_s = config.export.seconds, config.window.longer_s
         late: dict[str, float] = {}
         for measure in measures:
             if not (measure.measure.limits or all_statistics) and first_failure(late, config):
                 continue  # it only describes the window, which is lost already
             with clock.step(measure.name):
                 late |= measure(view)
+            view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
         noted[window.start] = {"text_boxes": view.text_boxes, "texts": view.texts}
         return late
 

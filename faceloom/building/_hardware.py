@@ -10,6 +10,7 @@ import ray
 from faceloom.config import load
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure._transcript import GPU_MODEL
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
@@ -63,6 +64,12 @@ def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
         return {}
     cheap = load(CurationConfig, "cpu").flow
     return {"flow": {"scale": cheap.scale, "iterations": cheap.iterations}}
+
+
+def transcript_settings(config: CurationConfig) -> dict[str, Any]:
+    """Default settings for the transcripts of a new dataset: the larger Whisper, if the face workers have GPUs."""
+    wanted = "transcript" in config.measures and config.run.face.gpus
+    return {"measures": {"transcript": {"model": GPU_MODEL}}} if wanted else {}
 
 
 def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from rich.text import Text
 
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
-from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings
+from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings, transcript_settings
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._takedown import write_without
@@ -117,7 +117,7 @@ class Build:
         """Connect to Ray, choose the settings for its hardware, and say what they are."""
         resources = connect(self._request.address)
         hardware, begun = Hardware.of_cluster(), self._begun is not None
-        flow = {} if begun else flow_settings(self._config, hardware)
+        flow = {} if begun else flow_settings(self._config, hardware) | transcript_settings(self._config)
         config = self._request.settings(self._defaults, flow, pool_settings(self._config, hardware))
         plan, sizes = self._prepared(config, manifest), pool_sizes(config.run, resources, config)
         self._say(choice_lines(plan.config, hardware, sizes, begun=begun))

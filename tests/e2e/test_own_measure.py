@@ -15,15 +15,17 @@ from tests.e2e.command import faceloom
 pytestmark = pytest.mark.e2e
 
 EXAMPLE = Path(__file__).parents[2] / "examples/own_measure.py"
+SAID = "<img src=x> [/it's] 好"
 WHERE = """
 import os
 class Where(Measure):
     statistics = {"gpu": ("0/1", "<b>the worker</b> [/has] a GPU")}
+    text_columns = {"said": "a remark", "unknown": "always None"}
     def load(self, device):
         os.unlink(__file__)  # so that neither another worker nor the audit can read it
         return device
     def __call__(self, window):
-        return {"gpu": self.loaded == "cuda" and os.environ["CUDA_VISIBLE_DEVICES"] == "0"}
+        return {"gpu": self.loaded == "cuda" and os.environ["CUDA_VISIBLE_DEVICES"] == "0", "said": SAID, "unknown": None}
 """
 
 
@@ -35,7 +37,7 @@ def built(man, tmp_path_factory):
     videos.write(folder / "footage/bright.mp4", list(man), rate=30)
     videos.write(folder / "footage/dark.mp4", list(man // 2), rate=30)
     shutil.copy(EXAMPLE, folder / "mine.py")
-    (folder / "where.py").write_text(f"from faceloom import Measure{WHERE}")
+    (folder / "where.py").write_text(f"from faceloom import Measure\nSAID = {SAID!r}{WHERE}", "utf-8")
     settings = ("flow.model=none", "face.encoder=none", "run.face.gpus=1", "measures.brightness.min_luma=80")
     cluster = Cluster()
     try:
@@ -80,6 +82,16 @@ def test_the_audit_needs_no_code(built, rows, run, tmp_path):
     assert "minimum 81 levels" in run("explain", tmp_path / "new", "dark.mp4")[1]
     assert run("verify", tmp_path / "new")[0] == 0
     assert run("inspect", dataset, "dark.mp4", "--out", tmp_path / "sheets")[0] == 0
+
+
+def test_text_is_stored_and_stays_text(built, rows, run, visit, tmp_path):
+    dataset = built[0] / "dataset"
+    assert (rows["bright.mp4"]["where_said"], rows["bright.mp4"]["where_unknown"]) == (SAID, None)
+    assert SAID in run("explain", dataset, "bright.mp4")[1]
+    assert run("shards", "repack", dataset, "--out", tmp_path / "new", "--where", "where_said LIKE '%好'")[0] == 0
+    assert SAID in run("audit", "sql", tmp_path / "new", "select where_said from ledger")[1]
+    visit.open(built[0] / "audit.html")
+    assert visit.page.locator(".example .texts dd").first.text_content() == SAID
 
 
 def test_a_build_does_not_go_on_without_it(built, run):

@@ -17,6 +17,7 @@ import faceloom
 from faceloom.curation.adding._columns.plan import prepare
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.audit.sql import ask
+from faceloom.curation.exports._words import transcripts
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
@@ -58,6 +59,16 @@ class Brightness(Measure):
         if window.length == 13:
             raise KeyError("unlucky")
         return {"luma": None if window.length == 7 else window.frames(self.per_s).mean()}
+"""
+TALK = """
+from faceloom import Measure
+
+class Transcript(Measure):
+    text_columns = {"language": "a code", "words": "JSON"}
+
+    def __call__(self, window):
+        words = '{"start_s": 0, "end_s": 2, "words": [{"word": " Ol\\xe1", "start_s": 0, "end_s": 1}]}'
+        return {"language": {25: "pt", 13: 5}.get(window.length), "words": words if window.length == 25 else None}
 """
 
 
@@ -266,3 +277,16 @@ def test_the_order_in_which_statistics_are_declared_does_not_change_the_stored_c
     hat, cap = (f"measures.words.phrases.{name}=a {name}" for name in ("hat", "cap"))
     first, second = (prepare(root, ["words"], None, phrases)[0].record for phrases in ([hat, cap], [cap, hat]))
     assert (first.fingerprint, first.columns) == (second.fingerprint, second.columns)
+
+
+def test_text_becomes_columns_that_exports_read(dataset, tmp_path):
+    (tmp_path / "talk.py").write_text(TALK)
+    address = shared_cluster()["RAY_ADDRESS"]
+    assert transcripts(dataset, 0, IDS) == {}
+    (found,) = faceloom.measure(
+        dataset, [str(tmp_path / "talk.py")], settings={"run.face.workers": 1}, address=address, quiet=True
+    ).values()
+    assert "  transcript_language: text in 1 sample" in found.lines(dataset)
+    assert "returned a int as language, not a string" in found.failed[IDS[2]]
+    assert ask(dataset, "SELECT clip_id FROM ledger WHERE transcript_language = 'pt'").rows[0][0] == IDS[1]
+    assert {clip: said.text for clip, said in transcripts(dataset, 0, IDS).items()} == {IDS[1]: "Olá"}

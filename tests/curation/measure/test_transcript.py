@@ -1,0 +1,176 @@
+"""The measure ``transcript`` around a listener that knows words by their pitch, so that every word and time is known."""
+
+from itertools import pairwise
+
+import numpy as np
+import pytest
+
+from faceloom.config import load
+from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
+from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure import sound
+from faceloom.curation.measure._said import Transcript, Word
+from faceloom.curation.measure._transcribing import Recording, Tools
+from faceloom.curation.measure._transcript import Transcription
+from faceloom.curation.measure._whisper import Heard
+from faceloom.curation.measure.speech import SpeechFinder
+from faceloom.curation.workers import FaceWork
+from faceloom.errors import UserError
+from faceloom.shards.schema import encode_field
+from faceloom.shards.writer import write_layer
+from tests import fetched, videos
+from tests.curation.datasets import blank_sample, record_of
+
+RATE = 16_000
+
+
+def talk(spans, seconds, rate=RATE):
+    """Word ``n`` is a tone of ``300 + 40 n`` Hz."""
+    time_s = np.arange(round(seconds * rate)) / rate
+    audio = np.random.default_rng(0).normal(0, 1e-3, len(time_s))
+    for number, (start, end) in enumerate(spans):
+        part = slice(round(start * rate), round(end * rate))
+        audio[part] += 0.3 * np.sin(2 * np.pi * (300 + 40 * number) * time_s[part])
+    return audio.astype(np.float32)
+
+
+class Loudness:
+    """Like Silero, it notices the end of speech late."""
+
+    def probabilities(self, blocks):
+        audio = np.concatenate([np.zeros(0), *(block[0] for block in blocks)])
+        loud = audio[: len(audio) // 512 * 512].reshape(-1, 512).std(axis=1) > 0.05
+        return np.convolve(loud, np.ones(8))[: len(loud)].clip(0, 1)
+
+
+class Listener:
+    """Like Whisper, it counts a pause as a part of the next word. It overhears ``skips`` among other words."""
+
+    def __init__(self, skips=(), deaf=()):
+        self.calls, self._skips, self._deaf = [], set(skips), set(deaf)
+
+    def __call__(self, audio, language):
+        self.calls.append(len(audio) / RATE)
+        frames = audio[: len(audio) // 400 * 400].reshape(-1, 400)
+        pitch = np.abs(np.fft.rfft(frames * np.hanning(400), 3200)).argmax(axis=1) * 5
+        numbers = np.where(frames.std(axis=1) > 0.15, np.round((pitch - 300) / 40), -1).astype(int)
+        ends = {n: (at + 1) / 40 for at, n in enumerate(numbers) if n >= 0 and np.sum(numbers == n) > 5}
+        lost = self._deaf | (self._skips if ends.keys() - self._skips else set())
+        spans = zip(ends, pairwise([0.0, *ends.values()]), strict=True)
+        words = tuple(Word(f" w{n}", *span) for n, span in spans if n not in lost)
+        return Heard(language or "de", words, (0.8,) * len(words))
+
+
+def sentences(count):
+    """Three words of 0.4 s, then a pause of 0.6 s."""
+    return [(0.5 + 1.8 * (n // 3) + 0.4 * (n % 3), 0.9 + 1.8 * (n // 3) + 0.4 * (n % 3)) for n in range(3 * count)]
+
+
+def text(numbers):
+    return " ".join(f"w{n}" for n in numbers)
+
+
+def test_long_speech_is_cut_in_pauses_and_words_leave_these_free():
+    spans, listener = sentences(40), Listener()
+    said = Recording.of(talk(spans, 74), 100.0, Tools(Loudness(), listener)).said(100, 174)
+    assert (said.text, said.language, said.missed) == (text(range(120)), "de", ())
+    np.testing.assert_allclose([word[1:] for word in said.words], np.array(spans) + 100, atol=0.04)
+    assert len(listener.calls) <= 5
+    assert 5 < min(listener.calls) <= max(listener.calls) < 30
+
+
+def test_speech_without_any_pause_is_cut_too():
+    listener = Listener()
+    Recording.of(talk([(n / 2, n / 2 + 0.5) for n in range(130)], 65), 0.0, Tools(Loudness(), listener)).said(0, 65)
+    assert max(listener.calls) < 30
+    assert sum(listener.calls) == pytest.approx(65, abs=0.01)
+
+
+def test_only_what_is_asked_for_is_transcribed_and_only_once():
+    audio, listener = talk(sentences(40), 74), Listener()
+    lazy, whole = (Recording.of(audio, 0.0, Tools(Loudness(), each)) for each in (listener, Listener()))
+    assert (len(lazy.runs), listener.calls) == (40, [])
+    whole.said(0, 74)
+    assert lazy.said(68, 72) == lazy.said(68, 72) == whole.said(68, 72)
+    assert len(listener.calls) == 1
+
+
+def test_a_skipped_sentence_is_heard_again_and_a_lost_one_is_marked():
+    tools = Tools(Loudness(), Listener(skips=(3, 4, 5), deaf=(9, 10, 11)))
+    said = Recording.of(talk(sentences(5), 10), 0.0, tools).said(0, 10)
+    assert said.text == text([*range(9), 12, 13, 14])
+    np.testing.assert_allclose(said.missed, [(5.9, 7.1)], atol=0.03)
+    stored = Transcript.from_json("de", said.to_json())
+    assert (stored.between(0, 5.8).complete, stored.between(4, 8).complete) == (True, False)
+
+
+@pytest.mark.parametrize("level", [0, 0.1])
+def test_whisper_is_not_asked_where_silero_hears_no_speech(level):
+    listener = Listener()
+    audio = np.random.default_rng(0).normal(0, level, 5 * RATE).astype(np.float32)
+    said = Recording.of(audio, 0.0, Tools(SpeechFinder(fetched.model("silero_vad")), listener)).said(0, 5)
+    assert (said, listener.calls) == (Transcript(span_s=(0, 5)), [])
+
+
+class ByPitch(Transcription):
+    def fetch(self):
+        pass
+
+    def load(self, device):
+        return Tools(Loudness(), Listener())
+
+
+SPANS = sentences(4)
+
+
+def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_path, monkeypatch):
+    moved_ms = 300
+    monkeypatch.setattr(sound, "_sync", lambda *_: {"sync_gain": 1.0, "sync_offset_ms": moved_ms})
+    path = videos.write(tmp_path / "man.mp4", [*man, *man[::-1]], rate=30, sound=talk(SPANS, 8, 48_000)[None])
+    settings = ["sound.fix_sync=true", "window.longer_s=5.5", "sample_video.preset=ultrafast"]
+    config = with_measures(load(CurationConfig, "demo", settings), [ByPitch])
+    clip = Clip("test", "man", str(path), t0_s=1.5)
+    ((decision, draft),) = FaceWork(config).decide(clip)
+    assert draft.meta["audio_moved_ms"] == moved_ms
+
+    def heard(start_s, end_s):
+        return text(n for n, span in enumerate(SPANS) if start_s <= np.mean(span) + moved_ms / 1000 < end_s)
+
+    start_s, longer_s = draft.meta["pts_s"][0], draft.meta["longer"]["pts_s"]
+    assert decision.texts["transcript_text"] == heard(start_s, start_s + 49 / draft.meta["fps"])
+    assert (decision.texts["transcript_language"], decision.statistics["transcript_confidence"]) == (
+        "de",
+        pytest.approx(0.8),
+    )
+    stored = Transcript.from_json("de", decision.texts["transcript_words"])
+    longer = stored.between(*(np.array(longer_s) - moved_ms / 1000))
+    assert (longer.text, longer.complete) == (heard(*longer_s), True)
+
+    blank = blank_sample(clip) | dict.fromkeys(("face.jpg", "reference.jpg"), b"\xff\xd8\xff")
+    blank["meta.json"] |= draft.meta
+    fields = {name: draft.fields.get(name) or encode_field(name, value) for name, value in blank.items()}
+    shard = write_layer(tmp_path, 0, "base", [(clip.clip_id, fields)])
+    ((_, (sample,)),) = stored_samples(tmp_path, record_of(1, 1, shards=(shard,)), [0])
+    later = ByPitch().using(ByPitch().load("cpu"))(StoredWindow(tmp_path, sample))
+    for said in (stored, Transcript.from_json("de", later["words"])):
+        inner = said.words[1:-1]  # the edge of a sample may cut the others
+        assert len(inner) >= 4
+        np.testing.assert_allclose([w[1:] for w in inner], [SPANS[int(w.text[2:])] for w in inner], atol=0.05)
+
+
+def test_a_wrong_model_or_language_is_refused_before_any_work(tmp_path):
+    def refusal(**settings):
+        with pytest.raises(UserError) as raised:
+            with_measures(CurationConfig(), [Transcription(model=str(tmp_path), **settings)])
+        return str(raised.value)
+
+    assert "has no config.json" in refusal()
+    for name in ("config", "generation_config", "preprocessor_config", "tokenizer"):
+        (tmp_path / f"{name}.json").write_text('{"model_type": "bert", "lang_to_id": {"<|pt|>": 5}}')
+    assert "has no *.safetensors" in refusal()
+    (tmp_path / "model.safetensors").write_text("cut off")
+    assert "of the type bert" in refusal()
+    (tmp_path / "config.json").write_text('{"model_type": "whisper"}')
+    assert "does not know 'Portuguese'; choose one of: pt" in refusal(language="Portuguese")
+    assert "model.safetensors is damaged" in refusal()
