@@ -149,7 +149,7 @@ def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_pat
 
     blank = blank_sample(clip) | dict.fromkeys(("face.jpg", "reference.jpg"), b"\xff\xd8\xff")
     blank["meta.json"] |= draft.meta
-    fields = {name: draft.fields.get(name) or encode_field(name, value) for name, value in blank.items()}
+    fields = {name: encode_field(name, value) for name, value in blank.items()} | draft.fields
     shard = write_layer(tmp_path, 0, "base", [(clip.clip_id, fields)])
     ((_, (sample,)),) = stored_samples(tmp_path, record_of(1, 1, shards=(shard,)), [0])
     later = ByPitch().using(ByPitch().load("cpu"))(StoredWindow(tmp_path, sample))
