@@ -1,9 +1,9 @@
-"""The training commands of the manual, against rules that were read in the trainers' sources. The trainers are not run."""
+"""The training commands of the manual, against what the trainers' sources and trial runs showed. No trainer runs here."""
 
 from itertools import pairwise
 from pathlib import Path
 
-PAGE = Path(__file__).parents[3] / "docs" / "trainers.md"
+PAGE = Path(__file__).parents[3] / "docs" / "other-trainers.md"
 
 
 def commands(script):
@@ -19,6 +19,18 @@ def test_musubi_trains_in_the_type_of_its_weights_and_on_their_timesteps():
     timesteps = {"low": ("0", "900"), "high": ("900", "1000")}[noise]
     assert (options["--min_timestep"], options["--max_timestep"]) == timesteps
     assert {"--learning_rate", "--timestep_sampling"} <= options.keys()
+
+
+def test_musubi_is_told_its_optimizer():
+    # Its help calls AdamW the default, but without the argument it looks for a class with an empty name, and stops.
+    (words,) = commands("wan_train_network.py")
+    assert dict(pairwise(words))["--optimizer_type"] == "adamw"
+
+
+def test_nemo_gets_its_size_only_from_the_printed_arguments():
+    # It refuses --resolution_preset together with the --max_pixels that an export of several sizes prints.
+    sizes = {"--resolution_preset", "--max_pixels"}
+    assert [sizes & set(words) for words in commands("preprocessing_multiprocess")] == [set(), set()]
 
 
 def test_nemo_gets_a_value_for_each_placeholder_of_its_recipes():
