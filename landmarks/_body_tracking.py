@@ -87,7 +87,7 @@ class Tracker:
 
     def _body(self, frame: Pyramid, face: Box) -> Body | None:
         square = self._square
-        body = square and self._body_in(frame, square, face)
+        body = self._body_in(frame, square, face) if square else None
         if body is None:
             # An upright body below the face is near enough for the network to say where it really is.
             size = _size(face)

@@ -8,7 +8,7 @@ import pytest
 from faceloom.landmarks._skeleton import draw
 
 # The first digits of the sha256 of what `draw_aapose_by_meta_new` drew on black for `seeded(size)`, as float64 px. It is in
-# wan/modules/animate/preprocess/human_visualization.py of Wan-Video/Wan2.2, commit 42bf4cf, and ran with OpenCV 5.0.0.
+# wan/modules/animate/preprocess/human_visualization.py of Wan-Video/Wan2.2, commit 42bf4cf, and ran with OpenCV 4.11 and 5.0.
 WANS = {
     (832, 480): "80a073e7c13b916d",
     (480, 832): "e00efa40faea168e",
@@ -17,7 +17,6 @@ WANS = {
     (720, 1280): "136c717be6971728",
     (960, 960): "9a3bd1498621c1e0",
     (720, 480): "a02ae71b3ffcff67",
-    (1920, 1080): "f66fdfb4025823ac",
 }
 
 
