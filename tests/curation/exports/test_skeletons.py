@@ -1,7 +1,9 @@
 """The skeleton of a clip's own person, on real footage, and its way into a crop and a file."""
 
 import io
+from itertools import islice
 
+import av
 import cv2
 import numpy as np
 import pytest
@@ -23,7 +25,12 @@ def poses():
 
 @pytest.fixture(scope="module")
 def two_men():
-    return fetched.frames("demo/two_men.mp4")[:5].copy()
+    return some_frames("demo/two_men.mp4", 0, 5)
+
+
+def some_frames(name, first, end):
+    with av.open(str(fetched.model(name))) as container:
+        return np.stack([frame.to_ndarray(format="rgb24") for frame in islice(container.decode(video=0), first, end)])
 
 
 def followed(poses, frames, face):
@@ -58,7 +65,7 @@ def test_a_large_frame_gives_the_same_skeleton(poses, two_men):
 
 
 def test_a_close_up_has_a_head_and_the_hand_at_it_but_no_hips(poses):
-    frames = fetched.frames("demo/woman.mp4")[95:104]
+    frames = some_frames("demo/woman.mp4", 95, 104)
     x0, y0, x1, y1 = WOMAN
     for pictures, face, hands in (
         (frames, WOMAN, [False, True]),
