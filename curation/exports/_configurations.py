@@ -89,7 +89,11 @@ def _of_diffusion_pipe(path: Path, target: Target) -> Iterator[Folder | Fault]:
         settings = tomllib.loads(named.read_text("utf-8"))
     for own in settings["directory"]:
         directory = settings | own
-        buckets = [bucket for bucket in _buckets(directory, target.multiple) if bucket[2] > 1]
+        buckets = _buckets(directory, target.multiple)
+        if "size_buckets" in directory and _confuses(buckets):
+            remedy = "list each shape once, from upright to landscape, all with one length"
+            yield Fault("size_buckets are not in the order of their shapes", "crops videos to the wrong ones", remedy)
+        buckets = [bucket for bucket in buckets if bucket[2] > 1]
         if not buckets:
             remedy = f"add a bucket of {target.usual_frames} frames"
             yield Fault("has no bucket of more than one frame", "leaves out every video", remedy)
@@ -128,6 +132,14 @@ def _buckets(directory: Mapping[str, Any], multiple: int) -> list[tuple[int, int
     if any(min(bucket) < 1 for bucket in buckets):
         raise ValueError("a bucket is empty")
     return buckets
+
+
+def _confuses(buckets: Sequence[tuple[int, int, int]]) -> bool:
+    """Whether diffusion-pipe picks wrong buckets: it sorts them by length and their shapes by ratio, and pairs the two."""
+    by_length = sorted(buckets, key=lambda bucket: -bucket[2])
+    shapes = [round(width / height, 3) for width, height, _ in by_length]
+    pairs = zip(by_length, shapes, sorted(set(shapes)), strict=False)
+    return any(frames > 1 and own != paired for (_, _, frames), own, paired in pairs)
 
 
 def _nearest(buckets: Sequence[tuple[int, int, int]], size: Size, frames: int) -> Size:

@@ -250,9 +250,12 @@ class DiffusionPipe:
 
     def __call__(self, export: Contents) -> Mapping[str, str]:
         """The dataset's file, and that of the training, which names it."""
+        # It sorts the buckets' shapes, but not the buckets, and then picks one by the position of its shape.
+        sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
         return {
             DATASET: f"""\
-size_buckets = {[[*size, export.frames] for size in export.sizes]}
+# Keep these in order from upright to landscape, or the trainer crops clips to the wrong ones.
+size_buckets = {[[*size, export.frames] for size in sizes]}
 
 [[directory]]
 path = {_quoted(export.videos)}

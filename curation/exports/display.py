@@ -50,6 +50,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
         if arguments:
             yield f"for the trainer: {arguments}"
+        yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
 
 
 def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:

@@ -112,7 +112,7 @@ def test_configurations_keep_any_path_and_have_the_sizes_that_are_there(tmp_path
     out.mkdir()
     write_lists(out, TARGETS["diffusion-pipe"], 9, iter(CLIPS[:2]), SIZES)
     dataset = tomllib.loads(Path(tomllib.loads((out / "train.toml").read_text())["dataset"]).read_text())
-    assert dataset["size_buckets"] == [[832, 480, 9], [480, 832, 9]]
+    assert dataset["size_buckets"] == [[480, 832, 9], [832, 480, 9]]  # in another order, the trainer swaps them
     assert dataset["directory"][0]["path"] == str(out / "videos")
     write_lists(out, TARGETS["musubi:h3"], 124, iter(CLIPS), SIZES)
     general = tomllib.loads((out / "dataset.toml").read_text())["general"]
