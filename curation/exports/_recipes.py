@@ -1,16 +1,17 @@
 """What tells a trainer to take an export as it is: its arguments, and its configuration files.
 
 The buckets are the sizes of the clips, so that none is cropped, scaled or dropped. The settings of the training itself are a
-start for a LoRA. Captions are in none of these files.
+start for a LoRA.
 """
 
+import json
 import math
 import zlib
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from faceloom.curation.exports._sizes import Size, area
+from faceloom.curation.exports._sizes import Size, area, spelled
 from faceloom.shards.storage import write_atomic
 
 
@@ -27,6 +28,10 @@ class Contents:
     """At least one."""
     family: tuple[Size, ...]
     """The model's own three sizes if ``sizes`` are among them, or else ``sizes``."""
+    multiple: int
+    """Of the sides of the trainer's buckets."""
+    clips: Mapping[Size, Sequence[tuple[str, str]]] = field(default_factory=dict)
+    """File in ``out`` and prompt of each, for trainers that have no list of their own."""
 
 
 SizeArguments = Callable[[Contents], str]
@@ -34,6 +39,7 @@ Recipe = Callable[[Contents], Mapping[str, str]]
 """Gives the text of each configuration file by its name."""
 
 DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
+MUSUBI_LISTS = "musubi_[0-9]*x[0-9]*.jsonl"
 LTX2_CACHE = ".precomputed"
 
 
@@ -99,23 +105,28 @@ def ltx2_sizes(export: Contents) -> str:
 
 
 def musubi(export: Contents) -> Mapping[str, str]:
-    """With ``bucket_no_upscale``, a video that is no larger than ``resolution`` is its own bucket."""
-    return {
-        DATASET: f"""\
-[general]
-resolution = {list(max(export.sizes, key=area))}
-caption_extension = ".txt"
-batch_size = 1
-enable_bucket = true
-bucket_no_upscale = true
+    """One dataset if the buckets of one resolution include all sizes; otherwise a dataset with a list for each size.
 
-[[datasets]]
-video_directory = {_quoted(export.videos)}
-cache_directory = {_quoted(export.out / "cache")}
-target_frames = [{export.frames}]
-frame_extraction = "head"
-"""
-    }
+    Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and ``bucket_no_upscale`` say.
+    """
+
+    def dataset(resolution: Size, source: str, cache: Path) -> str:
+        return (
+            f"\n[[datasets]]\nresolution = {list(resolution)}\n{source}\ncache_directory = {_quoted(cache)}\n"
+            f'target_frames = [{export.frames}]\nframe_extraction = "head"\n'
+        )
+
+    files = {DATASET: '[general]\ncaption_extension = ".txt"\nbatch_size = 1\nenable_bucket = true\n'}
+    step, cache = export.multiple, export.out / "cache"
+    for resolution in export.sizes:
+        if not export.clips or all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes):
+            return {DATASET: files[DATASET] + dataset(resolution, f"video_directory = {_quoted(export.videos)}", cache)}
+    for size in export.sizes:
+        name = f"musubi_{spelled([size])}.jsonl"
+        rows = ({"video_path": str(export.out / file), "caption": prompt} for file, prompt in export.clips[size])
+        files[name] = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows)
+        files[DATASET] += dataset(size, f"video_jsonl_file = {_quoted(export.out / name)}", cache / spelled([size]))
+    return files
 
 
 def ltx2(export: Contents) -> Mapping[str, str]:

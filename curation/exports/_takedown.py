@@ -62,7 +62,8 @@ def remove_losses(out: Path, target: Target, frames: int, parts: int, losses: li
     for folder in target.packed_caches if losses else ():
         for of_model in (out / folder).glob("*/"):
             shutil.rmtree(of_model)  # the trainer fills it again
-    for folder in (*target.folders, *target.caches):
+    below = [str(each.relative_to(out)) for cache in target.caches for each in (out / cache).glob("*/")]
+    for folder in (*target.folders, *target.caches, *below):
         remove_temporaries(out / folder)
         for name in file_names(out / folder):
             if (named := _OF_CLIP.match(name)) and (named[1] in gone or (unfinished and named[1] not in known)):

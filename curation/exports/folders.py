@@ -118,14 +118,6 @@ def _configured(path: Path, target: Target, frames: int | None) -> Iterator[List
             yield Listing(_found(found.path, reader), reader, frames or found.frames, target.fps, Path(), found.bucket)
 
 
-def _one_bucket(dataset: dict[str, Any]) -> Bucket | None:
-    """Without ``enable_bucket``, musubi-tuner crops all videos to its resolution."""
-    match dataset.get("enable_bucket"), dataset.get("resolution"):
-        case None | False, [int(width), int(height)] if min(width, height) > 0:
-            return lambda _size, _frames: (width, height)
-    return None
-
-
 def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listing]:
     """The datasets of musubi-tuner's settings. Relative paths in them count from where the trainer is started."""
 
@@ -186,10 +178,12 @@ def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listin
         rows = _found(source, target) if folder else listed(source, reader, ".jsonl")
         # From a higher rate, the trainer drops frames.
         needed = math.ceil(((frames or max(trained)) - 1) * rate / target.fps) + 1
-        if target.takes_samples:
-            yield Listing(rows, reader, needed, rate, Path())
-        else:  # for MiniMax-H3, paths count from the list
-            yield Listing(rows, reader, needed, rate, Path() if folder else source.parent, _one_bucket(dataset))
+        root = Path()
+        if table and not folder and not target.takes_samples:
+            # The versions that have MiniMax-H3 also look beside the list.
+            first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
+            root = root if Path(str(first.get("video_path"))).exists() else source.parent
+        yield Listing(rows, reader, needed, rate, root)
 
 
 def exported_frames(folder: Path, trainer: str) -> tuple[int | None, int | None]:

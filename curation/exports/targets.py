@@ -115,7 +115,7 @@ class Target:
     recipe: _recipes.Recipe | None = None
     """Gives the trainer's configuration files."""
     caches: tuple[str, ...] = ()
-    """Folders of the export that the trainer fills with latents, in files whose names begin with the clip's id."""
+    """Folders of the export that the trainer fills with latents, also in subfolders, in files named after the clip's id."""
     packed_caches: tuple[str, ...] = ()
     """The same where the latents of many clips share a file."""
 
@@ -192,7 +192,9 @@ class Target:
         # An export without clips still gets valid files.
         present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
         family = _sizes.family(present, self.sizes) or present
-        return _recipes.Contents(out.absolute(), out.absolute() / self.folder, frames, self.fps, present, family)
+        return _recipes.Contents(
+            out.absolute(), out.absolute() / self.folder, frames, self.fps, present, family, self.multiple
+        )
 
     @property
     def parts(self) -> frozenset[Part]:
@@ -510,6 +512,7 @@ def write_lists(
     ``sizes`` has the size of each by its id; without it, all are 720×480. A configuration that the user has edited stays.
     """
     present: set[Size] = set()
+    by_size: dict[Size, list[tuple[str, str]]] = {}
 
     def rows() -> Iterator[dict[str, Any]]:
         for clip_id, caption in clips:
@@ -533,17 +536,24 @@ def write_lists(
 
         write_atomic(out / target.listing, write)
     elif sizes:
-        present.update(sizes[clip_id] for clip_id, _ in clips)
+        for clip_id, prompt in clips:
+            by_size.setdefault(sizes[clip_id], []).append((target.file("video", clip_id), prompt))
+        present.update(by_size)
+    files: Mapping[str, str] = {}
     if target.settings is not None and target._as_samples(present):
         places = {"videos": _toml(out / target.folder), "cache": _toml(out / "cache")}
         write_atomic(out / "dataset.toml", target.settings.format(**places, frames=frames).encode())
     elif target.recipe is not None:
-        for name, text in target.recipe(target._contents(out, frames, present)).items():
-            # dataset.toml only describes the clips, so it must follow them. The others name the user's weights.
-            if name == _recipes.DATASET:
-                write_atomic(out / name, text.encode())
-            else:
-                _recipes.write_settings(out / name, text)
+        files = target.recipe(replace(target._contents(out, frames, present), clips=by_size))
+    for name, text in files.items():
+        # The others only describe the clips, so they must follow them.
+        if name in (_recipes.TRAIN_TOML, _recipes.TRAIN_YAML):
+            _recipes.write_settings(out / name, text)
+        else:
+            write_atomic(out / name, text.encode())
+    for path in out.glob(_recipes.MUSUBI_LISTS) if target.recipe is _recipes.musubi else ():
+        if path.name not in files:
+            path.unlink()  # the last clip of its size was taken down
 
 
 def _toml(path: Path) -> str:

@@ -175,12 +175,17 @@ def test_the_configuration_of_diffusion_pipe(tmp_path, settings, words):
     assert all(said in fault for said, fault in zip(words, found, strict=True))
 
 
-def test_without_buckets_musubi_crops_to_one_shape(tmp_path):
-    folder(tmp_path, "musubi:h3")
-    path = tmp_path / "dataset.toml"
-    path.write_text(path.read_text().replace("enable_bucket = true", "source_fps = 12"))
+def test_a_list_of_musubi_may_name_the_audio(tmp_path):
+    video(folder(tmp_path, "musubi:h3"), 124, 24, heard=0)
+    sound(tmp_path / "voice.wav", 124 / 24)
+    row = {"video_path": "videos/a.mp4", "caption": "a man"}
+    (tmp_path / "rows.jsonl").write_text(f"{json.dumps(row | {'audio_path': 'voice.wav'})}\n{json.dumps(row)}\n")
+    settings = (
+        f"video_jsonl_file = '{tmp_path}/rows.jsonl'\ncache_directory = 'c'\ntarget_frames = [124]\nsource_fps = 12"
+    )
+    (tmp_path / "dataset.toml").write_text(f"[[datasets]]\n{settings}\n")
     (fault,) = told(tmp_path, "musubi:h3")
-    assert fault.startswith("b.mp4: video is 64x96, its bucket 96x64")
+    assert fault.startswith("row 2, videos/a.mp4: video has no audio")
 
 
 def test_points_are_optional_but_must_fit(tmp_path):

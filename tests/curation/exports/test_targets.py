@@ -115,13 +115,26 @@ def test_configurations_keep_any_path_and_have_the_sizes_that_are_there(tmp_path
     assert dataset["size_buckets"] == [[480, 832, 9], [832, 480, 9]]  # in another order, the trainer swaps them
     assert dataset["directory"][0]["path"] == str(out / "videos")
     write_lists(out, TARGETS["musubi:h3"], 124, iter(CLIPS), SIZES)
-    general = tomllib.loads((out / "dataset.toml").read_text())["general"]
-    assert (general["resolution"], general["bucket_no_upscale"]) == ([640, 640], True)
+    (dataset,) = tomllib.loads((out / "dataset.toml").read_text())["datasets"]
+    assert (dataset["resolution"], dataset["video_directory"]) == ([640, 640], str(out / "videos"))
     write_lists(out, TARGETS["ai-toolkit:h3"], 124, iter(CLIPS[:1]), SIZES)
     text = (out / "train.yaml").read_text()
     (dataset,) = yaml.safe_load(text)["config"]["process"][0]["datasets"]
     assert (dataset["folder_path"], dataset["do_audio"], "${" in text) == (str(out / "videos"), True, False)
     assert (dataset["resolution"] - 1) ** 2 < 832 * 480 <= dataset["resolution"] ** 2
+
+
+def test_musubi_gets_a_list_per_size_if_no_resolution_has_them_all(tmp_path):
+    sizes = SIZES | {"c": (624, 624)}  # with 832×480, its square bucket is 624×640
+    write_lists(tmp_path, TARGETS["musubi"], 9, iter(CLIPS), sizes)
+    datasets = tomllib.loads((tmp_path / "dataset.toml").read_text())["datasets"]
+    rows = {tuple(each["resolution"]): json.loads(Path(each["video_jsonl_file"]).read_text()) for each in datasets}
+    assert rows == {
+        sizes[name]: {"video_path": f"{tmp_path}/videos/{name}.mp4", "caption": text} for name, text in CLIPS
+    }
+    assert len({each["cache_directory"] for each in datasets}) == 3
+    write_lists(tmp_path, TARGETS["musubi"], 9, iter(CLIPS[:2]), sizes)
+    assert [path.name for path in tmp_path.iterdir()] == ["dataset.toml"]
 
 
 def test_a_configuration_follows_the_clips_until_it_is_edited(tmp_path):
@@ -150,6 +163,7 @@ def test_each_clip_has_its_pose_video_unless_a_release_began_the_export(trainer,
         ("ltx2", ".precomputed/audio_latents/videos/{}.pt", True),
         ("ai-toolkit", "videos/_latent_cache/{}_x1.safetensors", True),
         ("musubi:h3", "cache/{}_00000-124_0832x0480_mmh3.safetensors", True),
+        ("musubi", "cache/624x624/{}_wan_te.safetensors", True),
         ("diffusion-pipe", "videos/cache/wan/cache_832x480x81/latents/shard_{:.1}.bin", False),
     ],
 )
