@@ -105,7 +105,9 @@ class Reframer:
             text = find_text(reader.frames(looks), points[nearest], crop, self._text)
             statistics |= {"text_share": text.share, "face_text_share": text.face_share}
         broken = first_failure(statistics, config)
-        return crop, broken and f"{broken.rule}: {in_words(broken.rule, broken.value, broken.threshold, config)}"
+        if broken is None:
+            return crop, None
+        return crop, f"{broken.rule}: {in_words(broken.rule, broken.value, broken.threshold, config)}"
 
     def _others(self, cast: Cast, size: tuple[int, int], frame_area: float, own_area: float) -> dict[str, list[Box]]:
         """The heads that no crop may show, by their kind. As in curation, small faces and passers-by are tolerated."""

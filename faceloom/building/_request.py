@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from faceloom.building._hardware import transcript_settings
 from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config, with_measures
 from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
@@ -104,6 +105,7 @@ class Request:
                 tree["sound"]["min_sync_gain"] = _MIN_SYNCNET_GAIN
         if target.speech is not None:
             tree["measures"] = {"transcript": {}}
+            tree |= transcript_settings(load(CurationConfig, self.config, self.overrides, defaults=[tree]))
         return tree
 
     def export_options(self, config: CurationConfig) -> ExportOptions | None:
