@@ -66,7 +66,7 @@ class Speech:
 
     def pieces(self) -> np.ndarray:
         """Spans of less than 30 s that hold all speech and do not overlap. They end in the longest pause that is near."""
-        found = []
+        found: list[tuple[float, float]] = []
         for start, end in _joined(self.runs, _LONG_PAUSE_S):
             cuts = [max(0.0, start - _MARGIN_S)]
             while end - cuts[-1] > _PIECE_S:

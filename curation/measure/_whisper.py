@@ -97,7 +97,9 @@ class Whisper:
         return Heard(language, tuple(words), tuple(probabilities))
 
     def _token(self, name: str) -> int:
-        return int(self._tokenizer.token_to_id(f"<|{name}|>"))
+        if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
+            raise UserError(f"{MODEL_KEY}: its tokenizer.json lacks <|{name}|>; give a whole Whisper model")
+        return int(token)
 
     def _search(self, decoding: "_Decoding", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
         """The most likely token at each step, and the log-probabilities of these and of the one that follows them."""
@@ -196,7 +198,7 @@ def align(attention: np.ndarray) -> np.ndarray:
         padded = np.pad((head - head.mean(0)) / (head.std(0) + 1e-12), ((0, 0), (_SMOOTHED // 2,) * 2), mode="edge")
         gain += np.median(np.lib.stride_tricks.sliding_window_view(padded, _SMOOTHED, axis=1), axis=2)
     # A path comes into a token's row from above or diagonally, and then runs along it. ``entered`` says where, for each end.
-    steps = np.arange(gain.shape[1])
+    steps = np.arange(attention.shape[2])
     best, entered, diagonal = np.cumsum(gain[0]), [], []
     for row in gain[1:]:
         before, run = np.concatenate([[-np.inf], best[:-1]]), np.cumsum(row)
