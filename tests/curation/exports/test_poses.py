@@ -1,4 +1,4 @@
-"""What exports give to models that can read a body pose, which is not measured."""
+"""What exports give to models that can read a body pose."""
 
 import json
 
@@ -31,7 +31,10 @@ def test_diffsynth_s2v_gets_no_pose_but_a_list_that_has_one_is_still_checked(tmp
     assert faults(out) == ["s2v_pose_video missing"]
 
 
-def test_an_export_for_wan_animate_says_that_it_has_no_poses(tmp_path):
-    _, told = export(dataset_of(tmp_path), tmp_path / "out", "videox-fun:animate", frames=5)
-    assert "out: 1 clip of 5 frames" in told
-    assert "note: body poses are not measured" in told
+def test_an_export_for_wan_animate_has_a_pose_video_that_the_check_accepts(tmp_path):
+    out = tmp_path / "out"
+    (clip,), told = export(dataset_of(tmp_path), out, "videox-fun:animate", frames=5)
+    (row,) = json.loads((out / "metadata.json").read_bytes())
+    assert (row["control_file_path"], "note:" in told) == (f"pose/{clip['clip_id']}.mp4", False)
+    (checked,) = check(out, TARGETS["videox-fun:animate"], 5)
+    assert [fault.what.split(":")[0] for fault in checked.faults] == ["ref_file_path"]  # this dataset has no real one
