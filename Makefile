@@ -3,7 +3,7 @@
 #   make test          run the tests in three processes; each takes whole files, so that fixtures of a module are made once
 #   make test-quick    run the light tests of every package, in three minutes; tests/quick.py has the rule
 #   make test-slow     run the tests that `make test` leaves out because they take long and quicker ones cover most of them;
-#                      this downloads SigLIP
+#                      this downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make lint          run ruff and mypy
 #   make bench         compare with other projects and with bare kernels
