@@ -78,7 +78,7 @@ test-quick: models
 	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -p tests.quick -n 2 --dist loadfile -q
 
 test-slow: models
-	$(BIN)/faceloom models fetch siglip-so400m
+	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny
 	$(BIN)/python -m pytest -m slow
 
 test-lowest:
