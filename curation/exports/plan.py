@@ -223,7 +223,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
     # The face is known only as long as the sample lasts.
     seconds = min(SAMPLE_S, window_s) if "face" in target.parts else max(window_s, longer_s)
     most = target.frames_in(seconds)
-    if frames:
+    if frames and (frames > most or not target.takes(frames)):
         target.refuse_length(frames)
     if not most or (frames or most) > most:
         wanted = frames or target.usual_frames

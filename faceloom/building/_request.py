@@ -86,7 +86,8 @@ class Request:
         target = target_of(self.target, None)
         given = load(CurationConfig, self.config, self.overrides)
         frames = self.frames or target.usual_frames
-        frames_of(self.target, target, frames, _LONGEST_S - 1 / target.fps)
+        target.refuse_length(frames)
+        frames_of(self.target, target, frames, _LONGEST_S)
         written, fps = target.written(frames), given.video.fps
         analysed = math.ceil(((written + later_by(target) - 1) / target.fps + SLACK_S) * fps) + 1
         # Motion and sync cannot be judged in less time.
