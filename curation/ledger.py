@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation._stretches import STRETCHES, Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
@@ -51,6 +52,9 @@ SCHEMA = pa.schema(
         *statistic_fields(STATISTICS.values()),
         pa.field("leap_marks", pa.list_(pa.float64())),
         pa.field("text_boxes", pa.list_(pa.float32())),
+        pa.field("track", pa.string()),
+        pa.field("lane", pa.int32()),
+        pa.field("stretches", STRETCHES),
     ]
 )
 TELEMETRY_FOLDER = "telemetry"
@@ -89,6 +93,11 @@ class Decision:
     """Where the clip failed. Used for the log; not in any file of the dataset."""
     texts: Mapping[str, str] = field(default_factory=dict)
     """What measures have returned as text, by column."""
+    track: str | None = None
+    """If every second was tried: the id of the first sample of the same person in the same shot."""
+    lane: int | None = None
+    stretches: Sequence[Stretch] | None = None
+    """In the row of the clip of the manifest."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -107,6 +116,9 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         **decision.statistics,
         "leap_marks": decision.leap_marks,
         "text_boxes": decision.text_boxes,
+        "track": decision.track,
+        "lane": decision.lane,
+        "stretches": decision.stretches and [vars(stretch) for stretch in decision.stretches],
         **decision.texts,
     }
 

@@ -240,7 +240,7 @@ def _distinct(decisions: list[Decision], samples: list[ray.ObjectRef]) -> tuple[
 def _signatures(decisions: list[Decision]) -> dict[str, Signature]:
     """The signature of each clip of the manifest that has a sample, by clip id."""
     return {
-        each.of_clip or each.clip.clip_id: each.signature
+        each.track or each.of_clip or each.clip.clip_id: each.signature
         for each in decisions
         if each.signature is not None and isinstance(each.outcome, Kept)
     }

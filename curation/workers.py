@@ -133,6 +133,8 @@ class FaceWork:
         """The decision and the draft of one window. If it fails, the other windows are not affected."""
         manifest_clip = source.clip
         clip, window = passed.clip_of(manifest_clip, number), passed.windows[number]
+        if findings.several and clip.person_id is not None:
+            clip = replace(clip, person_id=None, may_show=clip.person_id)
         draft = None
         outcome: Outcome = Kept()
         try:
@@ -142,8 +144,12 @@ class FaceWork:
                 raise
             outcome = _failure(clip, clock, error, source.told)
         decision = _decision(clip, outcome, findings, clock)
+        if (lane := passed._part_of(window)._lane) is not None:
+            first = next(at for at, part in enumerate(passed._parts) if part._lane is lane)
+            track = passed.clip_of(manifest_clip, first).clip_id
+            decision = replace(decision, track=track, lane=lane.number, signature=lane.signature)
         if number:
-            statistics = findings.statistics | window.statistics
+            statistics = findings.statistics | window.statistics if lane is None else window.statistics
             decision = replace(
                 decision,
                 statistics=statistics,
@@ -151,6 +157,7 @@ class FaceWork:
                 texts=window.texts,
                 of_clip=manifest_clip.clip_id,
                 window=number,
+                stretches=None,
             )
         return decision, draft
 
@@ -206,6 +213,7 @@ def _decision(clip: Clip, outcome: Outcome, findings: Findings, clock: StepClock
         text_boxes=findings.text_boxes,
         texts=findings.texts,
         traceback=clock.traceback,
+        stretches=findings.stretches,
     )
 
 

@@ -7,6 +7,7 @@ import numpy as np
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.measure._company import corners
 from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame
 from faceloom.curation.measure.bars import BarFinder
 from faceloom.curation.measure.bystanders import bystanders
@@ -84,7 +85,7 @@ class Reframer:
         known = [landmark_box(each, *size) for each in points]
         cast = _cast(looks_s, faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
-        boxes = _corners(own + [face.box for face in cast.main if face is not None] or known)
+        boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
         others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
         face_px = float(np.median(face_height_px(points, *size)))
         subject = Subject(boxes, face_px, content, [box for heads in others.values() for box in heads])
@@ -118,7 +119,7 @@ class Reframer:
         for track in cast.tracks:
             kind = next((one.kind for one in aside if one.faces is track), "person")
             if kind != "person" or sum(face.box.area >= least for face in track.values()) > character.max_contested_run:
-                found[kind] += [Box(*head) for head in head_boxes(_corners([f.box for f in track.values()])).tolist()]
+                found[kind] += [Box(*head) for head in head_boxes(corners([f.box for f in track.values()])).tolist()]
         return found
 
 
@@ -138,7 +139,3 @@ def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_
             rest.append(track)
     others = [[face for face in present if face is not own] for own, present in zip(main, faces, strict=True)]
     return Cast(looks_s, main, others, rest)
-
-
-def _corners(boxes: list[Box]) -> np.ndarray:
-    return np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes])

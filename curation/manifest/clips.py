@@ -37,6 +37,8 @@ SCHEMA = pa.schema(
         pa.field("single_shot", pa.bool_()),
         # Text, not a map: every dataset has its own labels with their own types, and every tool can pass text on.
         pa.field("labels", pa.string()),
+        pa.field("box", pa.list_(pa.float64())),
+        pa.field("may_show", pa.string()),
     ]
 )
 
@@ -70,13 +72,22 @@ class Clip:
     duplicate_of: str | None = None
     single_shot: bool | None = None
     labels: str | None = None
+    box: tuple[float, ...] | None = None
+    """x0, y0, x1 and y1 of a box that chooses the person: in px, or as shares of the frame if all are at most 1."""
+    may_show: str | None = None
+    """A person who is named for the source, but need not be the one that this clip shows."""
+
+    def __post_init__(self) -> None:
+        if self.box is not None:
+            object.__setattr__(self, "box", tuple(map(float, self.box)))
 
     @property
     def clip_id(self) -> str:
-        """16 hex digits: a hash of dataset, source key and span. It stays the same when data moves or is ingested again."""
+        """16 hex digits: a hash of dataset, source key, span and box. It stays when data moves or is ingested again."""
         # float(), because the manifest returns the span as a float: 2 and numpy's 2.0 must give the id of 2.0.
         t1_s = None if self.t1_s is None else float(self.t1_s)
         identity = f"{self.dataset}\0{self.source_key}\0{float(self.t0_s)!r}\0{t1_s!r}"
+        identity += "" if self.box is None else f"\0{self.box!r}"
         return hashlib.blake2b(identity.encode(), digest_size=8).hexdigest()
 
 
@@ -247,7 +258,8 @@ def _batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.RecordBatch]]:
             place = partial(_place, path, at)
             columns = {field.name: as_meant(stored, field, place) for field in SCHEMA if field.name != "clip_id"}
             parts = (columns[name].to_pylist() for name in ("dataset", "source_key", "path", "t0_s", "t1_s"))
-            ids = [Clip(*part).clip_id for part in zip(*parts, strict=True)]
+            boxes = columns["box"].to_pylist()
+            ids = [Clip(*part, box=box).clip_id for box, *part in zip(boxes, *parts, strict=True)]
             arrays = [pa.array(ids) if name == "clip_id" else columns[name] for name in SCHEMA.names]
             yield stored, pa.RecordBatch.from_arrays(arrays, schema=SCHEMA)
             at += len(stored)

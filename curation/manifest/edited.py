@@ -34,7 +34,7 @@ def as_meant(rows: pa.RecordBatch, field: pa.Field, place: Callable[[int], str])
     column = rows[field.name]
     if column.type == field.type and not _has_gaps(column, field):
         return column
-    parse = {pa.string(): _text, pa.float64(): _seconds, pa.bool_(): _truth}[field.type]
+    parse = {pa.string(): _text, pa.float64(): _seconds, pa.bool_(): _truth, pa.list_(pa.float64()): _box}[field.type]
     no_value = _NO_VALUE if field.nullable else ("",)
     values = []
     for number, value in enumerate(column.to_pylist()):
@@ -80,3 +80,9 @@ def _seconds(value: object) -> float:
 
 def _truth(value: object) -> bool:
     return truth(str(value))
+
+
+def _box(value: object) -> list[float]:
+    if isinstance(value, list) and len(value) == 4 and all(isinstance(each, int | float) for each in value):
+        return [float(each) for each in value]
+    raise ValueError("is not a box of four numbers")

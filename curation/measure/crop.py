@@ -88,14 +88,14 @@ class CropWindow:
 
 
 def choose_window(
-    boxes: np.ndarray, face_height_px: float, content: Region, clip_id: str, config: CropConfig
+    boxes: np.ndarray, face_height_px: float, content: Region, clip_id: str, config: CropConfig, tallest: float = np.inf
 ) -> CropWindow:
     """The crop for a face that lies at ``boxes[T, 4]`` (bounding boxes of the landmarks: x0, y0, x1, y1, source px).
 
     ``face_height_px`` is its median height from forehead to chin. ``content`` is the part of the frame that may be shown: all
     of it, unless the source has bars. The crop contains the head (hair, chin, ears) in all frames but 2 % of outliers. Where
     the frame allows, the face's centre is at 0.42 of the crop's height. Sources that are too tall or too close for 3:2 get
-    black bars at the sides. Heights are multiples of 4, so that 3:2 is exact.
+    black bars at the sides. Heights are multiples of 4, so that 3:2 is exact, and at most ``tallest``.
     """
     mode = config.mode
     left_edge, top_edge, width, height = content
@@ -114,7 +114,7 @@ def choose_window(
     wanted = face_height_px / (low + (high - low) * _draw(clip_id, "share")) if mode == "portrait" else fit
     # If bars cannot be avoided, the crop is as small as possible, because a larger one would only have more of them.
     tall = least if least > fit else max(wanted, least)
-    limit = height if least > fit else fit
+    limit = min(height if least > fit else fit, tallest)
     # Never smaller than the upscale limit allows, if the source has that many lines.
     tall = max(tall, HEIGHT / config.max_upscale - 1e-6)
     window_h = max(4, int(min(np.ceil(tall / 4), limit // 4)) * 4)

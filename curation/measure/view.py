@@ -1,7 +1,7 @@
 """What a measure sees of a window: frames, landmarks and audio."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -102,6 +102,8 @@ class SourceWindow(Window):
     """Where text was found, for the ledger."""
     texts: dict[str, str] = field(default_factory=dict)
     """What measures have returned as text, by ledger column."""
+    others: Sequence[Shot] = ()
+    """The other people in the picture who were followed. Their landmarks are NaN where the face was lost."""
     clip_s: float = 0.0
     """How long the clip lasts that is exported from the start of the window; 0 if that is not known."""
     longer_s: float = 0.0

@@ -23,6 +23,11 @@ class WindowConfig(Section):
     """Maximum number of samples per clip of the manifest. Each is a window of its own, and those that move most are chosen.
     The limit keeps a long source from outweighing many short ones. 4 samples cover 8 to 16 s of it, and those of 256 clips
     fill ``run.held_mib``."""
+    tile: bool = Field(False, exclude_if=lambda tile: not tile)
+    """Whether windows follow each other without overlap, so that as many seconds as possible become samples. Each shot is
+    then judged by itself. Raise ``most`` with it."""
+    per_minute: int | None = Field(None, ge=1, exclude_if=lambda limit: limit is None)
+    """With ``tile``: maximum number of samples per minute of a source. Those that move most are chosen."""
     stride: int = Field(25, ge=1)
     """Frames between the starts of candidate windows. At 25, neighbours share 24 of 49 frames, and both may be chosen."""
     avoid_extremes: bool = Field(True, exclude_if=lambda avoid: not avoid)

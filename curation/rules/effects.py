@@ -48,7 +48,9 @@ def _measured_from(first: Scope, *names: str) -> frozenset[str]:
     return frozenset(s.name for s in STATISTICS.values() if s.scope in late).union(STATISTICS[n].name for n in names)
 
 
-_CROP = _measured_from("flow", "upscale", "pad_share", "poster_in_crop", "mirror_in_crop")
+_CROP = _measured_from(
+    "flow", "upscale", "pad_share", "poster_in_crop", "mirror_in_crop", "other_in_crop", "face_crop_share"
+)
 # Where its limits allow, the crop keeps these faces out of the picture.
 _KEPT_OUT = statistic("posters") + statistic("mirrors")
 
@@ -78,6 +80,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         (
             "video.max_repeated_share",
+            "character.max_people",
             "character.min_face_px",
             "character.min_face_window_share",
             "character.max_face_frame_share",
@@ -186,7 +189,14 @@ EFFECTS: tuple[Effect, ...] = (
     ),
     Effect(("export",), "measurement", "decides where windows and their crops are", stale=_measured_from("window")),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
-    Effect(("window.most",), "sample", "decides how many samples a clip becomes, not whether it is kept"),
+    Effect(
+        ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")
+    ),
+    Effect(
+        ("window.most", "window.per_minute"),
+        "sample",
+        "decides how many samples a clip becomes, not whether it is kept",
+    ),
     Effect(
         ("crop.mode", "crop.portrait_min_share", "crop.portrait_max_share"),
         "measurement",

@@ -60,6 +60,7 @@ _TABLE = (
         "longest time without a second character; the whole clip if that character is tolerated",
     ),
     Statistic("background_faces", "faces", "census", "largest number of other faces in one census frame, of any size"),
+    Statistic("people", "faces", "census", "largest number of characters that the shot shows at once"),
     Statistic("posters", "faces", "census", "number of second faces that are pictures, because they do not move"),
     Statistic("mirrors", "faces", "census", "number of second faces that are mirror images of the main one"),
     Statistic(
@@ -94,6 +95,8 @@ _TABLE = (
     ),
     Statistic("poster_in_crop", "share", "window", "largest share of a head in a picture that the crop shows"),
     Statistic("mirror_in_crop", "share", "window", "largest share of a head in a mirror that the crop shows"),
+    Statistic("other_in_crop", "share", "window", "largest share of another character's head that the crop shows"),
+    Statistic("face_crop_share", "share", "window", "median height of the face as a share of the crop's height"),
     Statistic("frozen_share", "share", "window", "share of pictures that repeat the previous one"),
     Statistic("sharpness", "levels²", "window", "median variance of the Laplacian of the face, scaled to 112 px"),
     Statistic("occluded_share", "share", "window", "share of frames in which something covers the face"),

@@ -115,6 +115,7 @@ RULES: tuple[Rule, ...] = (
     Rule("duplicate", "probe", statistic("duplicate"), constant(0), at_most=True),
     Rule("too_short", "probe", statistic("duration_s"), _LEAST_S),
     Rule("too_few_frames", "probe", statistic("repeated_share"), setting("video.max_repeated_share"), at_most=True),
+    Rule("crowd", "census", statistic("people"), setting("character.max_people"), at_most=True),
     Rule("no_face", "census", statistic("face_run_s"), _LEAST_S),
     Rule(
         "second_face",
@@ -146,6 +147,7 @@ RULES: tuple[Rule, ...] = (
     Rule("face_outside", "window", statistic("outside_share"), setting("crop.max_outside_share"), at_most=True),
     Rule("poster", "window", statistic("poster_in_crop"), constant(0), at_most=True),
     Rule("mirror", "window", statistic("mirror_in_crop"), constant(0), at_most=True),
+    Rule("other_face", "window", statistic("other_in_crop"), constant(0), at_most=True),
     Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
     Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
     Rule("identity", "window", statistic("identity_shift_cm"), setting("identity_check.max_shift_cm"), at_most=True),

@@ -1,12 +1,13 @@
 """The windows of a followed face that could become samples: their crops, their statistics, and which of them are best."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import isnan
 
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure._company import Neighbour, crop_apart, sample_crop
 from faceloom.curation.measure._framing import Subject, choose_frame
 from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.crop import CropWindow, choose_window_without, outside, outside_share
@@ -35,7 +36,7 @@ _COMPARED = 720
 class FollowedClip:
     """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
 
-    ``clear[T]`` is False near a second character who is cut out.
+    ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out.
     """
 
     clip_id: str
@@ -44,6 +45,7 @@ class FollowedClip:
     clear: np.ndarray
     track: Track
     canonical: CanonicalFace
+    neighbours: Sequence[Neighbour] | None = None
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""
@@ -208,27 +210,53 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
     face_px = float(np.median(face_height_px(record.points[record.found], width, height)))
     aside = {kind: census.aside_heads(kind, float(times_s[0]), float(times_s[-1])) for kind in ("poster", "mirror")}
     avoid = [box for heads in aside.values() for box in heads]
-    picture = census.content
-    if config.export.sizes:
-        subject = Subject(boxes, face_px, picture, avoid)
-        crop = choose_frame(subject, config.export, config.crop.max_upscale, config.character.min_face_window_share)
-        picture = crop.x, crop.y, crop.w, crop.h
-    else:
-        crop = choose_window_without(boxes, face_px, picture, avoid, clip.clip_id, config.crop)
+    subject = Subject(boxes, face_px, census.content, avoid)
+    crop, framing = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
+    picture = (crop.x, crop.y, crop.w, crop.h) if config.export.sizes else census.content
     metric = metric_landmarks(record.points, width, height, clip.canonical).points
     statistics = motion_statistics(
         record.points, metric, record.blendshapes, record.pose, width, height, clip.sampling.fps
     )
-    statistics |= identity | {
-        "outside_share": outside_share(boxes, picture),
-        **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
-        "frozen_share": float(np.mean(track.change[window[0] + 1 : window[1]] <= config.quality.still_change)),
-        "sharpness": float(np.nanmedian(track.sharpness[part])),
-        "occluded_share": float(occluded(track.skin[part], track.forehead[part], config.occlusion, record.pose).mean()),
-        "upscale": crop.upscale,
-        "pad_share": crop.pad_share,
-    }
+    statistics |= (
+        identity
+        | framing
+        | {
+            "outside_share": outside_share(boxes, picture),
+            **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
+            "frozen_share": float(np.mean(track.change[window[0] + 1 : window[1]] <= config.quality.still_change)),
+            "sharpness": float(np.nanmedian(track.sharpness[part])),
+            "occluded_share": float(
+                occluded(track.skin[part], track.forehead[part], config.occlusion, record.pose).mean()
+            ),
+            "upscale": crop.upscale,
+            "pad_share": crop.pad_share,
+        }
+    )
     return Candidate(*window, crop, interpolate_missing(record, config.character.max_gap), statistics)
+
+
+def _crop(
+    clip: FollowedClip, subject: Subject, span_s: tuple[float, float], config: CurationConfig
+) -> tuple[CropWindow, dict[str, float]]:
+    """The crop of a window, and the statistics that only a crop between neighbours has."""
+    least = config.character.min_face_window_share
+
+    def choose(subject: Subject) -> CropWindow:
+        if config.export.sizes:
+            return choose_frame(subject, config.export, config.crop.max_upscale, least)
+        if clip.neighbours is not None:
+            return sample_crop(subject, clip.clip_id, config.crop, least)
+        return choose_window_without(
+            subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
+        )
+
+    if clip.neighbours is None:
+        return choose(subject), {}
+    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(clip.census.cast.times_s, *span_s))]
+    large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
+    crop = crop_apart(subject, large, small, choose, config.crop.max_upscale)
+    shown = max(map(crop.part_inside, large), default=0.0)
+    return crop, {"other_in_crop": shown, "face_crop_share": subject.face_px / crop.h}
 
 
 def _boxes(record: LandmarkRecord) -> np.ndarray:

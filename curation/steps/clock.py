@@ -16,14 +16,20 @@ class StepClock:
         self.wall_s: dict[str, float] = {}
         self.cpu_s: dict[str, float] = {}
         self.traceback: str | None = None
+        self._open: str | None = None
 
     @contextmanager
     def step(self, name: str) -> Iterator[None]:
-        """Add the time that the block takes to step ``name``."""
-        self.current = name
+        """Add the time that the block takes to step ``name``, except that of steps within it."""
+        outer, self.current = self._open, name
+        self._open = name
         wall, cpu = time.perf_counter(), time.process_time()
         try:
             yield
         finally:
-            self.wall_s[name] = self.wall_s.get(name, 0.0) + time.perf_counter() - wall
-            self.cpu_s[name] = self.cpu_s.get(name, 0.0) + time.process_time() - cpu
+            self._open = outer
+            for totals, spent in ((self.wall_s, time.perf_counter() - wall), (self.cpu_s, time.process_time() - cpu)):
+                totals[name] = totals.get(name, 0.0) + spent
+                if outer is not None:
+                    totals[outer] = totals.get(outer, 0.0) - spent
+        self.current = outer or name

@@ -4,13 +4,14 @@ Steps go from cheap to expensive: container tables, a sparse census, landmarks, 
 the work on the clip, unless all statistics are requested.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from faceloom.curation._stretches import Stretch
 from faceloom.curation.config import CurationConfig, built_in, own_measures
 from faceloom.curation.footage.video import FrameReader, Probe, probe
 from faceloom.curation.manifest.clips import Clip
@@ -24,8 +25,9 @@ from faceloom.curation.measure.text_networks import TextFinder
 from faceloom.curation.measure.window import pad_to_window
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.steps._judging import Judge
 from faceloom.curation.steps._pauses import in_pauses
-from faceloom.curation.steps._shots import Shots
+from faceloom.curation.steps._survey import Lane, chosen_windows, costliest, is_surveyed, stretches_of, survey
 from faceloom.curation.steps.candidates import (
     Candidate,
     FollowedClip,
@@ -33,13 +35,12 @@ from faceloom.curation.steps.candidates import (
     best_windows,
     candidates,
     candidates_between_extremes,
-    longer_candidates,
     passing_windows,
     track_statistics,
 )
 from faceloom.curation.steps.census import Census, census_statistics, census_times, clear_of_others, take_census
 from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.drafts import Draft, _late_ms, _sample_crop, _sample_part, draft_of, shown_frames
+from faceloom.curation.steps.drafts import Draft, _sample_crop, _sample_part, draft_of, shown_frames
 from faceloom.curation.steps.sampling import Sampling, _of_one_size, probe_statistics, sample
 from faceloom.curation.steps.track import TRACK_BYTES, follow
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
@@ -101,6 +102,10 @@ class Findings:
     signature: Signature | None = None
     """Of a clip that passed."""
     texts: Mapping[str, str] = field(default_factory=dict)
+    stretches: list[Stretch] | None = None
+    """What became of each second, if every one was tried."""
+    several: bool = False
+    """Whether the clip may show several people, side by side or in turn."""
 
 
 @dataclass
@@ -124,7 +129,8 @@ class Passed:
     sampling: Sampling
     windows: list[Candidate]
     _parts: "tuple[Passed, ...]" = ()
-    """If the size of the clip changes: the part that each window is of."""
+    """If the clip has several sizes or lanes: the part that each window is of."""
+    _lane: Lane | None = None
 
     def _part_of(self, window: Candidate) -> "Passed":
         return next((part for part, own in zip(self._parts, self.windows, strict=False) if own is window), self)
@@ -134,7 +140,10 @@ class Passed:
         if number == 0:
             return clip
         window = self.windows[number]
-        sampling = self._part_of(window).sampling
+        part = self._part_of(window)
+        if part._lane is not None and clip.box is None and (part._lane.number or part._lane.statistics["people"] > 1):
+            clip = replace(clip, box=part._lane.face)  # two people's windows may have one span
+        sampling = part.sampling
         times_s = sampling.times_s - self.probed.pts_s[0]
         t0_s, last_s = round(float(times_s[window.start]), 6), float(times_s[window.stop - 1])
         return replace(clip, t0_s=t0_s, t1_s=round(last_s + 1 / sampling.fps, 6))
@@ -163,6 +172,9 @@ def examine(
     """
     with clock.step("probe"):
         longest, *others = _of_one_size(probed or probe(path or clip.path), clip)
+    if is_surveyed(clip, config):
+        _survey(clip, [longest, *others], tools, config, findings, clock, trace or Trace())
+        return
     _examine(clip, *longest, tools, config, findings, clock, all_statistics, trace or Trace())
     if not others:
         return
@@ -249,65 +261,64 @@ def _examine(
             if calmer:
                 found, windows = calmer, best_windows(calmer, statistics, config)
 
-    measures, shots = tools.measures(config), Shots(followed, probed, config.character.max_gap)
-    noted: dict[int, dict[str, Any]] = {}
-
-    def measured(window: Candidate) -> dict[str, float]:
-        """The statistics of the window that take long."""
-        view = shots.view(window, reader)
-        view.clip_s, view.longer_s = config.export.seconds, config.window.longer_s
-        late: dict[str, float] = {}
-        for measure in measures:
-            if not (measure.measure.limits or all_statistics) and first_failure(late, config):
-                continue  # it only describes the window, which is lost already
-            with clock.step(measure.name):
-                late |= measure(view)
-            view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
-        noted[window.start] = {"text_boxes": view.text_boxes, "texts": view.texts}
-        return late
-
-    def judged(window: Candidate) -> Candidate | None:
-        if passing_windows([window], statistics, config):
-            window = replace(window, statistics=window.statistics | measured(window))
-        return next(iter(passing_windows([window], statistics, config)), None)
-
-    def spoken(window: Candidate) -> np.ndarray | None:
-        """The times of the words, as they will be in the sample."""
-        for measure in measures:
-            with clock.step(measure.name):
-                if (words := measure.measure._spoken(shots.around(window)[0])) is not None:
-                    return words + _late_ms(window, config) / 1000
-        return None
-
-    if windows and (all_statistics or first_failure(statistics | windows[0].statistics, config) is None):
-        best = best_measured(found, statistics, config, measured)
-        if config.export.seconds and passing_windows(best[:1], statistics, config):
-            best = in_pauses(best, followed, config, spoken, judged)
-        windows = [replace(window, **noted[window.start]) for window in best]
+    measures = tools.measures(config)
+    judge = Judge(followed, probed, reader, dict(statistics), measures, config, clock, all_statistics=all_statistics)
+    if windows and (all_statistics or judge.broken(windows[0]) is None):
+        best = best_measured(found, statistics, config, judge.measured)
+        if config.export.seconds and judge.broken(best[0]) is None:
+            best = in_pauses(best, followed, config, judge.spoken, judge.passed)
+        windows = [judge.noted(window) for window in best]
     if windows:
         trace.window = windows[0]
         statistics |= windows[0].statistics
         findings.text_boxes, findings.texts = windows[0].text_boxes, windows[0].texts
     if not ends_here() and findings.rejected is None:
-        if config.window.longer_s:
-            windows = [replace(w, longer=_longer(followed, w, statistics, config, measured)) for w in windows]
-        findings.passed = Passed(reader, probed, sampling, windows)
+        findings.passed = Passed(reader, probed, sampling, [judge.with_longer(window) for window in windows])
         findings.signature = signature(track.hashes, track.record, sampling.times_s, track.embeddings)
 
 
-def _longer(
-    clip: FollowedClip,
-    window: Candidate,
-    statistics: Mapping[str, float],
+def _survey(
+    clip: Clip,
+    parts: list[tuple[Probe, Clip]],
+    tools: FaceTools,
     config: CurationConfig,
-    measure: Callable[[Candidate], Mapping[str, float]],
-) -> Candidate | None:
-    """The first of the longer windows around ``window`` that passes every rule."""
-    for longer in longer_candidates(clip, window, config):
-        known = {**statistics, **longer.statistics}
-        if first_failure(known, config) is None and first_failure({**known, **measure(longer)}, config) is None:
-            return longer
-    return None
+    findings: Findings,
+    clock: StepClock,
+    trace: Trace,
+) -> None:
+    """As :func:`examine`, for every second and person of the ``parts``. ``trace`` is of what cost most, if nothing passes."""
+    lanes: list[Lane] = []
+    for probed, span in sorted(parts, key=lambda part: part[1].t0_s):
+        reader = survey(clip, probed, span, tools, config, clock, lanes)
+        findings.decoder = reader.decoder
+    chosen = chosen_windows(lanes, config)
+    if not chosen:
+        lane, loss = costliest(lanes)
+        findings.statistics |= {**lane.statistics, **loss.statistics}
+        findings.rejected, findings.stretches = loss.rule, stretches_of(lanes, {})
+        if loss.window is not None:
+            findings.text_boxes, findings.texts = loss.window.text_boxes, loss.window.texts
+        trace.sampling, trace.census, trace.followed, trace.window = (
+            lane.sampling,
+            lane.census,
+            lane.followed,
+            loss.window,
+        )
+        trace.reader = FrameReader(lane.probed)
+        return
+    windows = [replace(window, statistics=lane.statistics | window.statistics) for lane, window in chosen]
+    of_lanes = tuple(
+        Passed(
+            reader if lane.probed is probed else FrameReader(lane.probed), lane.probed, lane.sampling, [], _lane=lane
+        )
+        for lane, _ in chosen
+    )
+    findings.passed = passed = replace(of_lanes[0], windows=windows, _parts=of_lanes)
+    findings.statistics |= windows[0].statistics
+    findings.text_boxes, findings.texts = windows[0].text_boxes, windows[0].texts
+    findings.several = sum(lane.face is not None for lane in lanes) > 1 and clip.box is None
+    samples = {id(window): passed.clip_of(clip, number).clip_id for number, (_, window) in enumerate(chosen)}
+    findings.stretches = stretches_of(lanes, samples)
 
 
 def hand_looks(window: Candidate, sampling: Sampling) -> np.ndarray:

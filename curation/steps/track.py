@@ -18,7 +18,7 @@ from faceloom.curation.measure.recognition import Recogniser
 from faceloom.curation.measure.shots import CutFinder, DissolveFinder
 from faceloom.curation.measure.spans import runs_of
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, pieces
-from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards.signatures import LOOKS_PER_S
 
@@ -68,14 +68,17 @@ def follow(
     config: CurationConfig,
     one_shot: bool = False,
     recogniser: Recogniser | None = None,
+    panel: Region | None = None,
 ) -> Track:
     """Find the main face of the ``cast`` in every frame (uint8 RGB, shown at ``times_s[T]``, ``size`` = width, height).
 
     In each frame, the search starts at the face's last position, or else where the census expects it. Results are not
     smoothed, because at 12 fps a blink is one frame. ``one_shot`` says that the frames are known to be one shot, so there is
-    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second.
+    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second. Changes of the picture are
+    measured within ``panel``, by default in all of it.
     """
     width, height = size
+    x, y, w, h = panel or (0, 0, *size)
     count = len(times_s)
     points = np.full((count, POINTS, 3), np.nan, np.float32)
     blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
@@ -94,7 +97,7 @@ def follow(
     previous: Box | None = None
     grey: np.ndarray | None = None
     for i, frame in enumerate(frames):
-        small = thumbnail(frame)
+        small = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
         before, grey = grey, cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32)
         views[i] = view(grey)
         if before is not None:
