@@ -3,7 +3,7 @@
 import itertools
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import cv2
@@ -28,6 +28,7 @@ from faceloom.curation.steps.census import Census, census_statistics, census_tim
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.sampling import Sampling, probe_statistics, sample
 from faceloom.curation.steps.track import TRACK_BYTES, follow
+from faceloom.landmarks.landmarker import Region
 from faceloom.shards.signatures import Signature
 
 if TYPE_CHECKING:
@@ -49,8 +50,8 @@ class Lane:
     census: Census | None = None
     followed: FollowedClip | None = None
     signature: Signature | None = None
-    dropped: list[Candidate] = field(default_factory=list)
-    """Windows that passed, but are beyond the user's limits."""
+    panel: Region | None = None
+    is_person: bool = False
 
     def time_s(self, frame: int) -> float:
         """When a frame of the lane begins, counted from the source's first."""
@@ -104,8 +105,6 @@ def chosen_windows(lanes: list[Lane], config: CurationConfig) -> list[tuple[Lane
         if len(chosen) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):
             per_minute[minute] += 1
             chosen.append((lane, window))
-        else:
-            lane.dropped.append(window)
     return sorted(chosen, key=lambda each: (each[0].time_s(each[1].start), each[0].number))
 
 
@@ -231,7 +230,8 @@ def _follow(
 ) -> None:
     """Follow the face of ``person`` through ``lane``, unless the census already breaks a rule."""
     sampling, census = lane.sampling, person.census
-    lane.census = census
+    lane.census, lane.is_person = census, person.aside is None
+    lane.panel = None if census.content == looks.content else census.content
     lane.face = tuple((corners([person.face])[0] / np.tile(looks.size, 2)).clip(0, 1).round(3).tolist())
     clear = clear_of_others(census, sampling.times_s, config)
     lane.statistics |= census_statistics(census, clear, sampling.fps, config) | {
@@ -252,9 +252,9 @@ def _follow(
             tools.canonical,
             looks.size,
             config,
-            one_shot=clip.single_shot is True or census.content == looks.content,  # a panel may have cuts of its own
+            one_shot=clip.single_shot is True or lane.panel is None,  # a panel may have cuts of its own
             recogniser=tools.recogniser,
-            panel=census.content,
+            panel=lane.panel,
         )
     # The name seeds the crop, which is the same within a lane.
     name = f"{clip.clip_id}:{lane.number}:{sampling.indices[0]}"

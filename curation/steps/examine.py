@@ -316,7 +316,7 @@ def _survey(
     findings.passed = passed = replace(of_lanes[0], windows=windows, _parts=of_lanes)
     findings.statistics |= windows[0].statistics
     findings.text_boxes, findings.texts = windows[0].text_boxes, windows[0].texts
-    findings.several = sum(lane.face is not None for lane in lanes) > 1 and clip.box is None
+    findings.several = sum(lane.is_person for lane in lanes) > 1 and clip.box is None
     samples = {id(window): passed.clip_of(clip, number).clip_id for number, (_, window) in enumerate(chosen)}
     findings.stretches = stretches_of(lanes, samples)
 
@@ -343,4 +343,6 @@ def make_draft(
         draft = draft_of(clip, passed.probed, sampling, window, shown, frames, record, config)
     if passed.reader.transparent:
         draft.meta["source_transparent"] = True
+    if passed._lane is not None and passed._lane.panel is not None:
+        draft.meta["panel_xywh"] = list(passed._lane.panel)
     return draft

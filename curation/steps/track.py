@@ -74,8 +74,8 @@ def follow(
 
     In each frame, the search starts at the face's last position, or else where the census expects it. Results are not
     smoothed, because at 12 fps a blink is one frame. ``one_shot`` says that the frames are known to be one shot, so there is
-    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second. Changes of the picture are
-    measured within ``panel``, by default in all of it.
+    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second. A ``panel`` of a split screen
+    has a camera of its own: poses refer to that, and changes of the picture are measured there.
     """
     width, height = size
     x, y, w, h = panel or (0, 0, *size)
@@ -120,7 +120,10 @@ def follow(
     pose = np.empty((count, 4, 4), np.float32)
     rigid = np.empty((count, len(canonical.basis), 3), np.float32)
     for piece in pieces(count):
-        fitted = metric_landmarks(points[piece], width, height, canonical)
+        seen = points[piece]
+        if panel is not None:
+            seen = ((seen * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
+        fitted = metric_landmarks(seen, w, h, canonical)
         pose[piece], rigid[piece] = fitted.pose, fitted.points[:, canonical.basis]
     found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, found, width, height)
