@@ -1,0 +1,149 @@
+"""Every second and every person of a clip, on montages of a man who talks for four seconds."""
+
+import itertools
+
+import cv2
+import numpy as np
+import pytest
+
+from faceloom import config
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.table import first_failure
+from faceloom.curation.workers import FaceWork
+from tests import videos
+from tests.remembering import remembering
+
+SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
+
+
+@pytest.fixture(scope="module")
+def decide(task_file):
+    with remembering():
+        work = FaceWork(config.load(CurationConfig, "demo", SETTINGS))
+
+    def decide(path, *more, **fields):
+        work._config = config.load(CurationConfig, "demo", [*SETTINGS, *more])
+        decided = work.decide(Clip("set", "show", str(path), **fields))
+        first = decided[0][0]
+        assert first.traceback is None, first.traceback
+        assert first_failure(first.statistics, work._config) == (None if decided[0][1] else first.outcome)
+        check_accounts(first)
+        return decided
+
+    return decide
+
+
+def check_accounts(decision):
+    """No lane has a second twice, and none is missing from all lanes."""
+    by_lane = sorted(decision.stretches, key=lambda each: (each.lane or 0, each.t0_s))
+    for one, other in itertools.pairwise(by_lane):
+        assert one.lane != other.lane or one.t1_s <= other.t0_s
+    reached = 0.0
+    for stretch in sorted(decision.stretches, key=lambda each: each.t0_s):
+        assert stretch.t0_s <= reached < stretch.t1_s or stretch.t1_s <= reached
+        reached = max(reached, stretch.t1_s)
+    assert reached == pytest.approx(decision.statistics["duration_s"] + 1 / 12, abs=1e-3)
+
+
+def talking(man, seconds):
+    """At 12 frames per second, forwards and backwards in turn."""
+    frames = man[np.arange(48) * 5 // 2, :, :174]
+    return frames[np.abs((np.arange(round(seconds * 12)) + 47) % 94 - 47)]
+
+
+def write(folder, frames):
+    return videos.write(folder / "show.mp4", frames, rate=12)
+
+
+def spans(decided):
+    return [(draft.meta["pts_s"][0], draft.meta["pts_s"][-1]) for _, draft in decided]
+
+
+@pytest.fixture(scope="module")
+def programme(man, tmp_path_factory):
+    """9 s of talk, a title of 3 s, a still picture of 4 s, a flash, and 4.5 s of talk."""
+    talk = talking(man, 9)
+    title = np.zeros_like(talk[:36])
+    title[:, 40:100, 20:150] = (40, 60, 220)
+    shots = [talk, title, np.repeat(talk[:1], 48, axis=0), 255 - title[:6], talk[:54]]
+    return write(tmp_path_factory.mktemp("programme"), np.concatenate(shots))
+
+
+def test_windows_tile_the_clean_shots_and_each_other_second_has_its_rule(decide, programme):
+    decided = decide(programme)
+    assert np.array(spans(decided)) == pytest.approx(np.array([(0, 4), (49 / 12, 97 / 12), (16.5, 20.5)]), abs=0.01)
+    told = [(each.rule, round(each.t0_s, 1)) for each in decided[0][0].stretches if each.outcome != "kept"]
+    assert told == [("leftover", 8.2), ("no_face", 9.0), ("frozen", 12.0), ("shot_too_short", 16.0), ("leftover", 20.6)]
+    ids = [decision.clip.clip_id for decision, _ in decided]
+    assert [each.sample for each in decided[0][0].stretches if each.outcome == "kept"] == ids
+    assert [decision.track for decision, _ in decided] == [ids[0], ids[0], ids[2]]
+
+
+@pytest.mark.parametrize("limit", ["window.most=2", "window.per_minute=2"])
+def test_beyond_the_users_limit_the_calmest_window_is_unused(decide, programme, limit):
+    scores = sorted(decision.statistics["motion_score"] for decision, _ in decide(programme))
+    decided = decide(programme, limit)
+    assert sorted(decision.statistics["motion_score"] for decision, _ in decided) == scores[1:]
+    assert [each.outcome for each in decided[0][0].stretches if each.rule == "limit"] == ["unused"]
+
+
+def test_a_clip_without_a_sample_is_rejected_by_the_rule_that_cost_most(decide, programme):
+    ((decision, _),) = decide(programme, "motion.max_yaw_deg=0.1")
+    assert decision.outcome.rule == "yaw"
+
+
+def test_a_moment_that_breaks_a_rule_costs_only_the_windows_that_show_it(decide, man, tmp_path):
+    frames = talking(man, 11)
+    frames[50:74] = frames[50]
+    found = spans(decide(write(tmp_path, frames), "window.min_frames=49"))
+    assert len(found) == 2
+    assert all(min(last, 74 / 12) - max(first, 50 / 12) <= 0.3 * 4 + 0.1 for first, last in found)
+
+
+@pytest.fixture(scope="module")
+def split_screen(man, tmp_path_factory):
+    """A narrow panel beside a wide one, so that a crop around the left face would reach across the seam at 130 px."""
+    talk = talking(man, 4.25)
+    left, right = talk[:, :, 10:140], 255 - (255 - talk[::-1]) // 4 * 3
+    return write(tmp_path_factory.mktemp("split"), np.concatenate([left, right], axis=2))
+
+
+def test_each_panel_of_a_split_screen_gives_a_sample_without_the_seam(decide, split_screen):
+    (left, one), (right, other) = decide(split_screen, person_id="ann")
+    x, _, w, _ = one.meta["crop_xywh"]
+    assert x + w * one.meta["valid_x0x1"][1] / 720 <= 130
+    x, _, w, _ = other.meta["crop_xywh"]
+    assert x + w * other.meta["valid_x0x1"][0] / 720 >= 130
+    assert (left.lane, right.lane, left.statistics["people"]) == (0, 1, 2)
+    assert left.clip.clip_id == left.track != right.track == right.clip.clip_id
+    assert {(each.clip.person_id, each.clip.may_show) for each in (left, right)} == {(None, "ann")}
+    assert one.meta["person_id"] is None
+
+
+@pytest.mark.parametrize("box", [(130, 0, 304, 144), (0.45, 0, 1, 1)])
+def test_a_box_chooses_the_person_who_keeps_the_name(decide, split_screen, box):
+    ((_, draft),) = decide(split_screen, "character.each=false", person_id="bob", box=box)
+    assert draft.meta["panel_xywh"][0] >= 130
+    assert draft.meta["person_id"] == "bob"
+
+
+def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_rules(decide, split_screen):
+    assert decide(split_screen, box=(0, 0, 20, 20))[0][0].outcome.rule == "no_face"
+    assert decide(split_screen, "character.each=false", "window.tile=true")[0][0].outcome.rule == "second_face"
+
+
+def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
+    monkeypatch.setattr("faceloom.curation.steps._people.panel_of", lambda _edges, _face, _others, content: content)
+    ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
+    assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
+    assert "other_face" in {each.rule for each in decision.stretches}
+
+
+def test_a_crowd_is_given_up_at_once(decide, man, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.curation.steps._survey.follow", lambda *_, **__: pytest.fail("a face was followed"))
+    frames = np.tile(talking(man, 4), (1, 2, 2, 1))
+    ((decision, _),) = decide(
+        write(tmp_path, [cv2.resize(each, (696, 576)) for each in frames]), "character.max_people=3"
+    )
+    assert (decision.outcome.rule, decision.outcome.value) == ("crowd", 4)
