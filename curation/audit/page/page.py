@@ -40,6 +40,8 @@ from faceloom.curation.rules.redecide import KEPT, NO_RULE, StatisticColumns, re
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.page.html import assemble, is_page
+from faceloom.shards._composition import composition
+from faceloom.shards._traits import traits_of
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.receipts import refuse_put_back
 from faceloom.shards.storage import parquet_sources, read_bytes, write_atomic
@@ -51,7 +53,7 @@ is_audit_page = is_page(_TITLE)
 _SCRIPTS = (
     *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
-    *("added.js", "page.js"),
+    *("added.js", "composition.js", "page.js"),
 )
 _DATASETS_SHOWN = 40
 _TEXT_SHOWN = 400  # characters
@@ -97,6 +99,7 @@ def write_page(
     contents, examples = _contents(dataset, record, ledger, config, most_rows, review)
     contents["examples"] = _examples(dataset, ledger, examples, [*own_texts(config)], say)
     contents["added"] = added_columns(dataset, record, ledger, [example.row for example in examples], most_rows)
+    contents["composition"] = composition(traits_of(dataset, record, [ledger]), top=8)
     page = render(contents)
     try:
         write_atomic(out.absolute(), page)

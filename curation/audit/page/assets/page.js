@@ -54,6 +54,7 @@ async function start() {
         changes.element),
       added,
       examples.element,
+      compositionSection(contents.composition),
       perDataset.element,
       licencesSection(contents),
       failuresSection(contents),
