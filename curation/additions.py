@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
+from faceloom.curation.manifest import _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.errors import UserError
 from faceloom.shards.dataset import LEDGER_FOLDER, ManifestSummary, ledger_path
@@ -97,7 +98,8 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
     for block, fragment in zip(done, fragments, strict=True):
         ids.append(_ids(manifest_rows(fragment)["clip_id"].to_pylist()))
         rows[block] = len(ids[-1])
-    known = np.sort(np.concatenate(ids))
+    outcomes = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "outcome"])
+    known = np.sort(np.concatenate([*ids, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
     new = found = refused = 0
     copies: dict[tuple[str, str], str] = {}
     for clips in manifest.blocks(_READ_CLIPS, limit):
@@ -119,7 +121,7 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
 
 
 def _refused(clip: Clip, taken_down: KeptOut) -> bool:
-    return bool(taken_down) and taken_down.has({"clip_id": clip.clip_id, **vars(clip)})
+    return _unboxed.stays_out(clip, taken_down)
 
 
 def _among(clips: list[Clip], known: NDArray[np.uint64]) -> NDArray[np.bool_]:

@@ -21,6 +21,7 @@ class Candidate:
     path: str
     size: int
     span: tuple[float, float | None]
+    box: tuple[float, ...] | None = None
 
 
 def file_size(path: str) -> int:
@@ -39,7 +40,7 @@ def file_size(path: str) -> int:
 
 
 def duplicates(candidates: Iterable[Candidate]) -> dict[int, str]:
-    """For each row with the same bytes and span as an earlier one: the source key of the earlier row.
+    """For each row with the same bytes, span and box as an earlier one: the source key of the earlier row.
 
     Among files of equal size, the beginnings are compared first, and whole files only if those agree. A file that cannot be
     read is not a duplicate; it fails later under its own name.
@@ -51,9 +52,9 @@ def duplicates(candidates: Iterable[Candidate]) -> dict[int, str]:
     for equal_size in by_size.values():
         for equal_head in _groups(equal_size, _head):
             for equal in _groups(equal_head, _sha256):
-                first: dict[tuple[float, float | None], str] = {}
+                first: dict[object, str] = {}
                 for candidate in equal:
-                    original = first.setdefault(candidate.span, candidate.source_key)
+                    original = first.setdefault((candidate.span, candidate.box), candidate.source_key)
                     if original != candidate.source_key:
                         found[candidate.row] = original
     return found

@@ -14,6 +14,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation.manifest._box_values import checked, numbers_in
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import is_missing, seconds, truth
 
@@ -52,6 +53,8 @@ def _has_gaps(column: pa.Array, field: pa.Field) -> bool:
     """Whether a column of the right type has values that mean none, or lacks values that it needs."""
     if column.null_count and not field.nullable:
         return True
+    if pa.types.is_list(field.type):  # every box is checked
+        return bool(column.null_count < len(column))
     if field.type == pa.string():
         return bool(pc.any(pc.is_in(column, pa.array(_NO_VALUE if field.nullable else ("",)))).as_py())
     return field.type == pa.float64() and not pc.all(pc.is_finite(column)).as_py()
@@ -82,7 +85,11 @@ def _truth(value: object) -> bool:
     return truth(str(value))
 
 
-def _box(value: object) -> list[float]:
-    if isinstance(value, list) and len(value) == 4 and all(isinstance(each, int | float) for each in value):
-        return [float(each) for each in value]
-    raise ValueError("is not a box of four numbers")
+def _box(value: object) -> list[float] | None:
+    if isinstance(value, str):  # from a CSV file
+        value = numbers_in(value) or value
+    if not isinstance(value, list) or not all(isinstance(each, int | float | Decimal | None) for each in value):
+        raise ValueError("is not a box of four numbers")
+    if all(map(is_missing, value)):
+        return None
+    return list(checked([math.nan if each is None else float(each) for each in value]))

@@ -222,11 +222,11 @@ class _Spool:
         start = 0
         for batch in self._read():
             rows = np.flatnonzero(shared[start : start + len(batch)])
-            columns = batch.select(["source_key", "path", "t0_s", "t1_s"]).take(pa.array(rows))
-            for row, (key, path, t0_s, t1_s) in zip(
+            columns = batch.select(["source_key", "path", "t0_s", "t1_s", "box"]).take(pa.array(rows))
+            for row, (key, path, t0_s, t1_s, box) in zip(
                 rows, zip(*(c.to_pylist() for c in columns), strict=True), strict=True
             ):
-                yield Candidate(start + int(row), key, path, int(sizes[start + row]), (t0_s, t1_s))
+                yield Candidate(start + int(row), key, path, int(sizes[start + row]), (t0_s, t1_s), box and tuple(box))
             start += len(batch)
 
     def batches(self, duplicate_of: dict[int, str]) -> Iterator[pa.RecordBatch]:

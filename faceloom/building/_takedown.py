@@ -11,6 +11,7 @@ import pyarrow as pa
 from faceloom.building._request import Request
 from faceloom.curation.audit.page.page import is_page_of
 from faceloom.curation.exports.plan import follow_takedowns, read_record
+from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Manifest, is_manifest, open_manifest, record_batches, write_batches
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
@@ -98,7 +99,7 @@ def write_without(manifest: Manifest, taken_down: KeptOut, path: Path) -> None:
 
 def _staying(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch]:
     clips = chain.from_iterable(manifest.blocks(_READ_CLIPS))
-    return record_batches(clip for clip in clips if not taken_down.has({"clip_id": clip.clip_id, **vars(clip)}))
+    return record_batches(clip for clip in clips if not stays_out(clip, taken_down))
 
 
 def _is_export_of(folder: Path, record: DatasetRecord) -> bool:

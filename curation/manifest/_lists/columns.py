@@ -1,12 +1,21 @@
 """Decides what each column of a list is: by ``--column``, else by a known name, else by its words and values together."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
-from faceloom.curation.manifest._lists.headings import TimeColumn, only_says_time, part_in, time_column, unit_in, words
+from faceloom.curation.manifest._lists.boxes import MEANINGS as BOX_MEANINGS
+from faceloom.curation.manifest._lists.boxes import Boxes
+from faceloom.curation.manifest._lists.headings import (
+    TimeColumn,
+    only_says_time,
+    option,
+    part_in,
+    time_column,
+    unit_in,
+    words,
+)
 from faceloom.curation.manifest._lists.sample import Sample, mostly
 from faceloom.curation.manifest._lists.videos import Videos
 from faceloom.errors import UserError
@@ -18,7 +27,7 @@ _NAMES: Columns = {
     "licence": ("license",),
     "fps": ("frame_rate",),
 }
-_OF_MANIFEST = ("dataset", "source_key", "single_shot", "labels")
+_OF_MANIFEST = ("dataset", "source_key", "single_shot", "labels", "may_show")
 """These are in a manifest that was saved as CSV."""
 _INSTEAD_OF_PATH = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),
@@ -40,20 +49,16 @@ _UNITS = ("s", "", "ms", "us", "ns", "min", "frame")
 _TIME_MEANINGS = {f"{part}_{unit}".rstrip("_"): (part, unit) for part in _PARTS for unit in _UNITS}
 
 
-def option(heading: str, meaning: str) -> str:
-    """The option that gives a column this meaning, as it is typed into a shell."""
-    return "--column " + shlex.quote(f"{heading if heading.isprintable() else plain(heading)}={meaning}")
-
-
 def read_options(options: Sequence[str]) -> dict[str, str]:
     """Heading → meaning, from the values of ``--column``. Raises :class:`UserError`."""
     given: dict[str, str] = {}
     for text in options:
         heading, _, meaning = map(str.strip, text.rpartition("="))
-        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, "label"):
+        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, *BOX_MEANINGS, "label"):
             raise UserError(
                 f"--column {text!r}: write HEADING=MEANING, where the meaning is label, {', '.join((*_NAMES, *_PARTS))}; "
-                "a time may end in _s, _ms, _us, _ns, _min or _frame"
+                "a time may end in _s, _ms, _us, _ns, _min or _frame; a box is box_xyxy or box_xywh, or box_left, "
+                "box_top, box_right, box_bottom, box_width or box_height"
             )
         if given.setdefault(heading, meaning) != meaning:
             raise UserError(f"--column gives {heading!r} two meanings; keep one")
@@ -87,6 +92,10 @@ class Layout:
         """The headings of times that have no known name."""
         self._choose_named(headings)
         self.videos = Videos(path.absolute().parent, self.named["path"])
+        of_manifest = self.named.keys() >= {"dataset", "source_key"}
+        self.boxes = Boxes(self.given, [*self._top, *self._nested], sample, self.videos, of_manifest=of_manifest)
+        of_box = self.boxes.columns.headings if self.boxes.columns else ()
+        self._top, self._nested = ([h for h in each if h not in of_box] for each in (self._top, self._nested))
         self._origins: set[str] = set()
         self._choose_times()
 

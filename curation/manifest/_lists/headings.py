@@ -1,6 +1,7 @@
 """What the words of a heading say about a column."""
 
 import re
+import shlex
 import unicodedata
 from dataclasses import dataclass
 from functools import lru_cache
@@ -81,6 +82,11 @@ def _either(all_: set[str]) -> str:
 
 _BESIDE = _either({*_FILLERS, *_UNIT_OF, *_AFTER})
 _HEADING = re.compile(f"((?:{_BESIDE}){{0,3}}?)({_either({*_PART_OF})})((?:{_BESIDE}){{0,4}})")
+
+
+def option(heading: str, meaning: str) -> str:
+    """The option that gives a column this meaning, as it is typed into a shell."""
+    return "--column " + shlex.quote(f"{heading if heading.isprintable() else plain(heading)}={meaning}")
 
 
 @lru_cache(4096)

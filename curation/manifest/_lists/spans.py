@@ -4,8 +4,8 @@ import re
 from dataclasses import replace
 from functools import partial
 
-from faceloom.curation.manifest._lists.columns import Layout, option
-from faceloom.curation.manifest._lists.headings import PER_SECOND, TimeColumn
+from faceloom.curation.manifest._lists.columns import Layout
+from faceloom.curation.manifest._lists.headings import PER_SECOND, TimeColumn, option
 from faceloom.curation.manifest._lists.notation import SLICE, TIMECODE, ranges, rough, time_s, timecode_s
 from faceloom.curation.manifest._lists.sample import Sample, text_of
 from faceloom.errors import UserError

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping
 from itertools import pairwise, permutations
 
 from faceloom.curation.manifest._lists import headings
-from faceloom.curation.manifest._lists.columns import Layout, option
+from faceloom.curation.manifest._lists.columns import Layout
+from faceloom.curation.manifest._lists.headings import option
 from faceloom.curation.manifest._lists.notation import BARE, SLICE, TIMECODE, ranges, rough
 from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
 from faceloom.errors import UserError

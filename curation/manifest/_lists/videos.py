@@ -40,6 +40,7 @@ class Videos:
         self._folder = folder
         self._heading = heading
         self._header = lru_cache(1024)(_read_header)
+        self._size = lru_cache(1024)(_read_size)
 
     def clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
         """The file that holds this span of the row's video, and the span in that file. Raises :class:`BadCell`."""
@@ -64,6 +65,18 @@ class Videos:
         except BadCell:
             return Header()
         return self._header(path) if path and not is_remote(path) else Header()
+
+    def size(self, row: Row) -> tuple[float, float] | None:
+        """Width and height of the row's video in px, as it is shown; None if it is remote, missing or broken."""
+        try:
+            path = self._whole(row)
+        except BadCell:
+            return None
+        return self._size(path) if path and not is_remote(path) else None
+
+    def is_cropped(self, row: Row, path: Path) -> bool:
+        """Whether ``path``, which :meth:`clip` gave, was cut by CelebV-HQ's script. That also crops it to the box."""
+        return path.stem == row.cells.get(KEY) and self._whole(row) is None
 
     def _whole(self, row: Row) -> Path | None:
         text = row.text(self._heading)
@@ -101,6 +114,24 @@ class Videos:
 def _youtube_id(text: str) -> str | None:
     found = _YOUTUBE.fullmatch(text)
     return (found[1] or found[2]) if found else None
+
+
+def _read_size(path: Path) -> tuple[float, float] | None:
+    import av
+
+    from faceloom.curation.footage.containers import open_footage
+
+    try:
+        if not path.is_file():
+            return None
+        with open_footage(str(path)) as container:
+            stream = container.streams.video[0]
+            frame = next(container.decode(stream))  # only a frame tells its rotation
+            aspect = float(stream.sample_aspect_ratio or 1)
+            width, height = frame.width * max(aspect, 1), frame.height / min(aspect, 1)
+            return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
+    except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
+        return None
 
 
 def _read_header(path: Path) -> Header:

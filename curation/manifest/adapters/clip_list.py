@@ -4,6 +4,7 @@ import json
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -38,8 +39,15 @@ def entries(path: Path, columns: Sequence[str] = ()) -> Iterator[Entry]:
     folder = path.absolute().parent
     unread = unread_times(layout, sample)
     used = _used(layout)
+    # The columns of a box are labels, too, as in released versions: queries may ask for them.
     labels = [heading for heading in headings if heading not in used]
-    yield Notice(f"{path.name}: {', '.join(used.values())}; labels: {', '.join(labels) or 'none'}")
+    boxes = layout.boxes.columns
+    told = [*used.values(), *([f"box from {boxes}"] if boxes else [])]
+    if boxes and "labels" in layout.named:
+        labels = [heading for heading in labels if heading != "box"]
+    yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
+    if layout.boxes.note:
+        yield Notice(f"{path.name}: {layout.boxes.note}")
     spans = Spans(layout)
     yield from (Notice(warning) for warning in (unread, spans.doubt(sample)) if warning)
     seen: set[int] = set()
@@ -50,6 +58,8 @@ def entries(path: Path, columns: Sequence[str] = ()) -> Iterator[Entry]:
                 _clip(row, layout.videos.clip(row, *span), layout.named, labels, folder, people)
                 for span in spans.of(row)
             ]
+            if boxes and clips and not layout.videos.is_cropped(row, Path(clips[0].path)):
+                clips = [replace(clip, box=boxes.of(row)) for clip in clips]
         except BadCell as error:
             yield LeftOut(error.where, error.reason)
             continue
@@ -121,6 +131,7 @@ def _clip(
         t0_s,
         t1_s,
         person_id=_person(text("person"), people) or None,
+        may_show=_person(text("may_show"), people) or None,
         licence=text("licence") or "unknown",
         single_shot=row.read(named["single_shot"], truth) if "single_shot" in named else None,
         labels=label_text(**stored | {heading: _label(row, heading) for heading in labels}),
