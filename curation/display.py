@@ -9,6 +9,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from faceloom.curation._time.account import Account
+from faceloom.curation._time.words import amount, label
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.measure.flow import FlowConfig
 from faceloom.curation.preflight import CurationPlan, PoolSizes
@@ -79,6 +81,28 @@ def outcome_table(ledger: pa.Table) -> Table:
     for outcome, because, count in rows:
         own = of_manifest.get((outcome, because), 0)
         table.add_row(outcome, Text(because), str(own), *([str(count - own)] if further else []))
+    return table
+
+
+def _time_table(account: Account) -> Table:
+    """The footage by outcome and rule. The time of all people has a column if it differs."""
+    total_s, notes = account.seconds, []
+    if account.unmeasured:
+        notes.append(f"without {counted(account.unmeasured, 'clip')} of unknown length")
+    if account.estimated:
+        notes.append(f"kept time is estimated for {counted(account.estimated, 'sample', grouped=True)}")
+    title = f"time: {amount(total_s, total_s)} in {counted(account.sources, 'source', grouped=True)}"
+    table = Table(title=title, title_justify="left", caption="; ".join(notes) or None, caption_justify="left")
+    for column in ("outcome", "rule or error", "meaning"):
+        table.add_column(column, overflow="fold")
+    several = any(cost.person_seconds > cost.seconds + 0.01 for cost in account.costs)
+    for column in ("footage", "share", *(["all people"] if several else [])):
+        table.add_column(column, justify="right", no_wrap=True)
+    for cost in account.costs:
+        if cost.seconds or cost.person_seconds:
+            words = map(Text, (cost.outcome, cost.rule, label(cost.outcome, cost.rule) if cost.rule else ""))
+            people = [amount(cost.person_seconds, total_s)] if several else []
+            table.add_row(*words, amount(cost.seconds, total_s), f"{100 * cost.seconds / total_s:.1f} %", *people)
     return table
 
 

@@ -1,11 +1,14 @@
 """The state of a dataset's run, read from its files alone: from any terminal, during the run and after it."""
 
 from dataclasses import asdict, dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation._time.account import Account, account_of
+from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation.display import outcome_counts
 from faceloom.curation.ledger import committed, manifest_rows, read_ledger
 from faceloom.host._plural import counted
@@ -36,6 +39,11 @@ class Status:
         """Number of kept rows."""
         return sum(count for outcome, _, count in outcome_counts(self.ledger) if outcome == "kept")
 
+    @cached_property
+    def time(self) -> Account:
+        """Where the time of the decided footage went. It is read from the ledger on first use."""
+        return account_of(stretch_batches(self.dataset))
+
     @property
     def _of_manifest(self) -> pa.Table:
         # A repacked dataset has no manifest; its record counts samples instead of clips.
@@ -50,6 +58,7 @@ class Status:
             "decided": self.clips_decided,
             "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
             "samples": self.samples,
+            "time": self.time.as_json(),
             "blocks": {"all": self.record.manifest.blocks, "committed": self.blocks},
             "drivers": [
                 {"at_work": driver.at_work, "seen_s": round(driver.seen_s, 1), **asdict(driver.holder)}

@@ -8,6 +8,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from faceloom.curation._time.words import clock, reason
 from faceloom.curation.audit.explain import Story, source_text, span
 from faceloom.curation.audit.moves import Move, Verdict
 from faceloom.curation.audit.what_if import Label, WhatIf
@@ -18,6 +19,8 @@ from faceloom.host._plural import counted
 from faceloom.shards.dataset import LEDGER_FOLDER, part_name
 
 _MOST_MOVES = 12
+_MOST_WINDOWS = 8
+"""More windows are only listed among the stretches."""
 
 
 def what_if_as_json(result: WhatIf) -> dict[str, Any]:
@@ -118,6 +121,8 @@ def story_as_json(story: Story) -> dict[str, Any]:
 def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
     """The clip and its outcome, every rule's verdict, the statistics, and the cost."""
     yield _pairs("clip", _headlines(story, config))
+    if len(story.stretches) > 1:
+        yield _stretches_table(story, config)
     rules = Table(title="rules", title_justify="left")
     for column in ("rule", "scope", "verdict"):
         rules.add_column(column)
@@ -147,14 +152,42 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
         yield _pairs("cost", cost)
 
 
+def _stretches_table(story: Story, config: CurationConfig | None) -> Table:
+    table = Table(title="stretches", title_justify="left")
+    for column in ("from", "to", "lane"):
+        table.add_column(column, justify="right", no_wrap=True)
+    for column in ("outcome", "sample or reason"):
+        table.add_column(column, overflow="fold")
+    for each in story.stretches:
+        said = [each["sample"], reason(each, config) if each["outcome"] != "kept" else None]
+        said.append("its place in the clip is a guess" if each["estimated"] else None)
+        table.add_row(
+            *(clock(each["t0_s"]), clock(each["t1_s"]), _plain(each["lane"])),
+            Text(_words((each["outcome"], each["rule"] or ""))),
+            Text(": ".join(filter(None, said))),
+            style="bold" if each["sample"] == story.clip["clip_id"] else None,
+        )
+    return table
+
+
 def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[str, str]]:
     clip, outcome = story.clip, story.outcome
     yield "clip", clip["clip_id"]
     yield "source", f"{clip['source_key']} of {clip['dataset']}"
     yield "file", clip["path"]
     yield "span", span(clip)
-    for name in ("person_id", "licence", "duplicate_of", "single_shot", "labels", "of_clip", "window"):
-        if clip[name] is not None:
+    for name in (
+        "person_id",
+        "may_show",
+        "box",
+        "licence",
+        "duplicate_of",
+        "single_shot",
+        "labels",
+        "of_clip",
+        "window",
+    ):
+        if clip.get(name) is not None:
             yield name, str(clip[name])
     words = {
         "rejected": f": {outcome['rule']}, value {_plain(outcome['value'])}, threshold {_plain(outcome['threshold'])}",
@@ -167,7 +200,7 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
     for lies in story.sample:
         yield lies.layer, f"{lies.file}, sample {lies.position}: {lies.nbytes} bytes at offset {lies.offset}"
-    for window in story.windows:
+    for window in story.windows if len(story.windows) <= _MOST_WINDOWS else ():
         ends = "the end" if window["t1_s"] is None else f"{window['t1_s']:g} s"
         text = (
             f"{window['clip_id']}, {window['t0_s']:g} s to {ends}: {_words((window['outcome'], window['rule'] or ''))}"

@@ -10,6 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.dataset as ds
 
+from faceloom.curation._time.reading import first_windows, unplaced, window_frames
+from faceloom.curation._time.table import COLUMNS, stretch_table
 from faceloom.curation.audit.views import views
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
@@ -74,6 +76,8 @@ class Story:
     made_by: Mapping[str, Any]
     texts: Mapping[str, str] = field(default_factory=dict)
     """What measures have returned as text, by column."""
+    stretches: tuple[Mapping[str, Any], ...] = ()
+    """What became of each second of the clip of the manifest, person by person."""
 
 
 def explain(dataset: Path, clip: str) -> Story:
@@ -110,6 +114,7 @@ def explain(dataset: Path, clip: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
+        stretches=tuple(_stretches(dataset, window_frames(record), tables["ledger"], row)),
     )
 
 
@@ -178,6 +183,13 @@ def _other_windows(ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str,
     siblings = (pc.field("clip_id") == clip) | (pc.field("of_clip") == clip)
     rows = ledger.to_table(columns=list(_WINDOW), filter=siblings).to_pylist()
     return [each for each in rows if each["clip_id"] != row["clip_id"]]
+
+
+def _stretches(dataset: Path, frames: int, ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str, Any]]:
+    clip = row["of_clip"] or row["clip_id"]
+    rows = ledger.to_table(columns=COLUMNS, filter=(pc.field("clip_id") == clip) | (pc.field("of_clip") == clip))
+    table = stretch_table(rows, frames, first_windows(dataset, row["part"], rows, unplaced(rows), frames))
+    return list(table.drop_columns(["dataset", "source_key", "clip_id", "seconds", "person_seconds"]).to_pylist())
 
 
 def _known(value: float) -> float | None:

@@ -7,6 +7,9 @@ program is switched off before it sees the query.
 import csv
 import io
 import math
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -14,7 +17,11 @@ from typing import Any
 
 import duckdb
 import pyarrow as pa
+import pyarrow.dataset as ds
+import pyarrow.parquet as pq
 
+from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.curation.audit.views import _dataset, joined, views
 from faceloom.errors import UserError
 from faceloom.shards._measures import usable_measures
@@ -43,13 +50,16 @@ class Answer:
 
 
 def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
-    """Answer one SELECT over the views ``ledger``, ``samples``, ``telemetry`` and, if given, ``manifest``.
+    """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry`` and, if given, ``manifest``.
 
     :func:`faceloom.curation.audit.views.views` describes them. Raises :class:`UserError` if the query is not one SELECT or
     fails, or if ``manifest`` does not belong to the dataset.
     """
     tables = views(dataset, manifest)
-    with closed_database(*_with_measures(dataset, *joined(dataset, tables), query)) as connection:
+    with (
+        _stretches(dataset, query) as stretches,
+        closed_database(*_with_measures(dataset, *joined(dataset, tables | stretches), query)) as connection,
+    ):
         try:
             statements = connection.extract_statements(query)
             if [statement.type for statement in statements] != [duckdb.StatementType.SELECT]:
@@ -59,9 +69,26 @@ def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
             return Answer(names, tuple(found.fetchall()))
         except duckdb.CatalogException as error:
             hint = "" if "manifest" in tables else "; manifest needs --manifest FILE"
-            raise UserError(f"{error}\navailable views: {', '.join(tables)}{hint}") from None
+            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
             raise UserError(f"the query failed: {error}") from None
+
+
+@contextmanager
+def _stretches(dataset: Path, query: str) -> Iterator[dict[str, ds.Dataset]]:
+    """The table ``stretches``, if ``query`` names it. It lies in a temporary file, because it may not fit into memory."""
+    if "stretches" not in query.lower():
+        yield {}
+        return
+    with tempfile.TemporaryDirectory(prefix="faceloom-sql-") as folder:
+        file = Path(folder) / "stretches.parquet"
+        try:
+            with pq.ParquetWriter(file, STRETCH_SCHEMA) as writer:
+                for batch in stretch_batches(dataset):
+                    writer.write_table(batch)
+        except OSError as error:
+            raise UserError(f"cannot write {file}: {error}; free some space, or set TMPDIR to another folder") from None
+        yield {"stretches": ds.dataset(file)}
 
 
 def _with_measures(

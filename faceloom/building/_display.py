@@ -5,7 +5,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from faceloom.building._hardware import Hardware
-from faceloom.building._result import MEASURED_SAMPLES, BuildResult
+from faceloom.building._result import BuildResult, Reason
+from faceloom.curation._stretches import LIMIT
+from faceloom.curation._time.words import amount, label
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import PoolSizes
 from faceloom.errors import UserError
@@ -30,28 +32,33 @@ def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *
 
 
 def yield_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
-    """Minutes in and out, and where the rest went."""
-    about = "about " if result.samples > MEASURED_SAMPLES else ""
-    share = f" ({100 * result.seconds_out / result.seconds_in:.0f} %)" if result.seconds_in else ""
-    yield f"in:   {_minutes(result.seconds_in)} in {_count(result.clips, 'clip')}"
-    yield (
-        f"out:  {about}{_minutes(result.seconds_out)}{share} in {_count(result.samples, 'sample')} from "
-        f"{_count(result.kept, 'clip')}: {result.dataset}"
-    )
-    rejected = [reason for reason in result.reasons if reason.outcome == "rejected"]
+    """Footage in and out, and where the rest went."""
+    total_s = result.seconds_in
+    about = "about " if result.estimated else ""
+    share = f" ({100 * result.seconds_out / total_s:.0f} %)" if total_s else ""
+    out, people = amount(result.seconds_out, total_s), amount(result.person_seconds_out, total_s)
+    each = "" if people == out else f", {people} with each person counted"
+    yield f"in:   {amount(total_s, total_s)} in {_count(result.videos, 'video')}"
+    yield f"out:  {about}{out}{share} in {_count(result.samples, 'sample')}{each}: {result.dataset}"
     # A file that cannot be opened has no duration, but must not go unmentioned.
-    shown = rejected[:_REASONS] + [reason for reason in result.reasons if reason.outcome == "failed"][:_REASONS]
-    rest = [(r.seconds, f"{_count(r.clips, 'clip')} {r.outcome} ({r.name}), such as {r.example}") for r in shown]
-    if others := [reason for reason in result.reasons if reason not in shown]:
-        clips = _count(sum(reason.clips for reason in others), "clip")
-        rest.append((sum(reason.seconds for reason in others), f"{clips} for other reasons"))
-    unused_s = result.seconds_in - result.seconds_out - sum(reason.seconds for reason in result.reasons)
-    if unused_s >= 1:
-        why = f"they break a rule, or are beyond the {config.window.most} samples per clip of window.most"
-        rest.append((unused_s, f"other parts of kept clips: {why}"))
-    for number, (seconds, what) in enumerate(sorted(rest, key=lambda row: -row[0])):
-        yield f"{'' if number else 'rest:':6}{_minutes(seconds)}  {what}"
+    failed = [reason for reason in result.reasons if reason.outcome == "failed"]
+    lost = [reason for reason in result.reasons if reason.outcome != "failed" and reason.seconds]
+    shown = sorted(lost[:_REASONS] + failed[:_REASONS], key=lambda reason: -reason.seconds)
+    rest = [(amount(reason.seconds, total_s), _words(reason, config)) for reason in shown]
+    if others := lost[_REASONS:] + failed[_REASONS:]:
+        rest.append((amount(sum(reason.seconds for reason in others), total_s), _count(len(others), "other reason")))
+    width = max((len(time) for time, _ in rest), default=0)
+    for number, (time, what) in enumerate(rest):
+        yield f"{'' if number else 'rest:':6}{time:>{width}}  {what}"
     yield f"why:  {result.audit}"
+
+
+def _words(reason: Reason, config: CurationConfig) -> str:
+    what = f"{label(reason.outcome, reason.name)} ({reason.name}) in {_count(reason.videos, 'video')}"
+    if reason.name == LIMIT:
+        per_minute = f", window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
+        return f"{what}: window.most={config.window.most}{per_minute}"
+    return what if reason.outcome == "unused" else f"{what}, such as {reason.example}"
 
 
 def next_command(result: BuildResult, target: str | None, config: CurationConfig) -> str:
@@ -73,10 +80,6 @@ def _is_added(dataset: Path, layer: str) -> bool:
         return LayerRecord.load(dataset, layer, DatasetRecord.load(dataset)).complete
     except UserError:
         return False
-
-
-def _minutes(seconds: float) -> str:
-    return f"{seconds / 60:,.{2 if seconds < 60 else 1}f} min"
 
 
 def _count(number: int, thing: str) -> str:

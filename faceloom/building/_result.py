@@ -1,38 +1,40 @@
 """What went into a build, and what came out."""
 
 from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.building._request import Request
+from faceloom.curation._time.account import account_of
+from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._time.words import clock, reason
 from faceloom.curation.config import recorded_config
 from faceloom.curation.ledger import manifest_rows, read_fragments, read_ledger
 from faceloom.curation.notes import why_not_kept
-from faceloom.errors import UserError
-from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
-from faceloom.shards.schema import decode_field
+from faceloom.shards.dataset import DatasetRecord, ledger_path
 
-MEASURED_SAMPLES = 2000
-"""With more samples than this, the time that they show is estimated from about as many."""
-_COLUMNS = ["of_clip", "source_key", "path", "outcome", "rule", "value", "threshold", "error", "message", "duration_s"]
+_COLUMNS = ["of_clip", "source_key", "path", "outcome", "error", "message"]
 
 
 @dataclass(frozen=True)
 class Reason:
-    """The clips that one rule rejected, or that failed with one error."""
+    """The footage that one rule rejected, that failed with one error, or that is unused for one reason."""
 
     outcome: str
-    """``rejected`` or ``failed``."""
+    """``rejected``, ``failed`` or ``unused``."""
     name: str
     """The rule, or the class of the error."""
     clips: int
+    """The clips of the manifest that lost some time to it, kept ones included."""
     seconds: float
+    """A second that is lost for several reasons at once is split between them."""
     example: str
-    """The first of these clips, and what is wrong with it."""
+    """The longest such stretch or the first failure, and what is wrong with it."""
+    videos: int = 0
+    """The sources of these clips."""
 
 
 @dataclass(frozen=True)
@@ -51,11 +53,17 @@ class BuildResult:
     """A kept clip may give several."""
     exported: int | None
     seconds_in: float
-    """The duration of all clips that could be opened."""
+    """The duration of the footage, as far as it is known: ``seconds_out`` plus the seconds of all ``reasons``."""
     seconds_out: float
-    """How much of that the samples show. Where they overlap, it counts once. An estimate above 2000 samples."""
+    """How much of that the samples show. A second counts once, however many samples show it."""
     reasons: tuple[Reason, ...]
     """The one that costs most footage comes first."""
+    videos: int = 0
+    """The sources. A long one is several ``clips``."""
+    person_seconds_out: float = 0.0
+    """Like ``seconds_out``, but a second counts once for each person who is kept."""
+    estimated: bool = False
+    """Whether the seconds are estimates, which needs many clips in which only the best windows were tried."""
 
     @property
     def ledger(self) -> pa.Table:
@@ -69,18 +77,19 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
     outcomes: Counter[str] = Counter()
-    reasons: dict[str, Reason] = {}
-    seconds_in = 0.0
+    failures: dict[str, str] = {}
     for fragment in read_fragments([ledger_path(root, part) for part in range(record.manifest.blocks)], _COLUMNS):
-        for row in manifest_rows(fragment).to_pylist():
-            outcome, name, seconds = row["outcome"], row["rule"] or row["error"], row["duration_s"] or 0.0
-            outcomes[outcome] += 1
-            seconds_in += seconds
-            if name:
-                so_far = reasons.get(name) or Reason(
-                    outcome, name, 0, 0.0, f"{row['source_key']}: {why_not_kept(row, config)}"
-                )
-                reasons[name] = Reason(outcome, name, so_far.clips + 1, so_far.seconds + seconds, so_far.example)
+        outcomes.update(manifest_rows(fragment)["outcome"].to_pylist())
+        for row in fragment.filter(pc.equal(fragment["outcome"], "failed")).to_pylist():
+            failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row, config)}")
+    account = account_of(stretch_batches(root))
+    reasons = []
+    for cost in account.costs:
+        if cost.outcome != "kept":
+            stretch = cost.longest
+            when = f" at {clock(stretch['t0_s'])}" if stretch["t0_s"] else ""
+            example = failures.get(cost.rule) or f"{stretch['source_key']}{when}: {reason(stretch, config)}"
+            reasons.append(Reason(cost.outcome, cost.rule, cost.clips, cost.seconds, example, cost.sources))
     return BuildResult(
         manifest=request.manifest,
         dataset=root,
@@ -92,37 +101,10 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
         failed=outcomes["failed"],
         samples=sum(shard.samples for shard in record.shards),
         exported=exported,
-        seconds_in=seconds_in,
-        seconds_out=_seconds_shown(root, record),
-        reasons=tuple(sorted(reasons.values(), key=lambda reason: (-reason.seconds, -reason.clips))),
+        seconds_in=account.seconds,
+        seconds_out=account.kept_seconds,
+        reasons=tuple(reasons),
+        videos=account.sources,
+        person_seconds_out=sum((cost.person_seconds for cost in account.costs if cost.outcome == "kept"), 0.0),
+        estimated=account.estimated > 0,
     )
-
-
-def _seconds_shown(root: Path, record: DatasetRecord) -> float:
-    shards = [shard for shard in record.shards if shard.samples]
-    samples = sum(shard.samples for shard in shards)
-    if not samples:
-        return 0.0
-    clip_s = recorded_config(record.config).export.seconds
-    spans = sorted(
-        span for shard in shards[:: -(-samples // MEASURED_SAMPLES)] for span in _spans(root, shard.part, clip_s)
-    )
-    seconds = 0.0
-    reached: dict[str, float] = {}
-    for source, start_s, end_s in spans:
-        start_s = max(start_s, reached.get(source, start_s))
-        reached[source] = max(start_s, end_s)
-        seconds += reached[source] - start_s
-    return seconds * samples / len(spans)
-
-
-def _spans(root: Path, part: int, clip_s: float) -> Iterator[tuple[str, float, float]]:
-    """The source of each sample of a part, and when it begins and ends there. An exported clip lasts ``clip_s``."""
-    try:
-        index = read_index(index_path(root, part))
-        for key in index.keys:
-            meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(key, "meta.json")))
-            start_s, end_s = meta["pts_s"][0], meta["pts_s"][-1]
-            yield f"{meta['dataset']}/{meta['source_key']}", start_s, start_s + clip_s if clip_s else end_s
-    except DamageError as error:
-        raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None

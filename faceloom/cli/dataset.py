@@ -51,7 +51,7 @@ def status(
     as_json: AsJson = False,
 ) -> None:
     """Show a run's progress: whether a driver is running, what it is doing, and the outcomes of the clips."""
-    from faceloom.curation.display import outcome_table, print_clips
+    from faceloom.curation.display import _time_table, outcome_table, print_clips
     from faceloom.curation.ledger import read_ledger
     from faceloom.curation.status import status_of
 
@@ -65,5 +65,7 @@ def status(
         console.print(line, highlight=False, soft_wrap=True)
     if found.blocks:
         console.print(outcome_table(found.ledger))
+        if found.time.seconds:
+            console.print(_time_table(found.time))
     if clips:
         print_clips(read_ledger(dataset), console)

@@ -1,0 +1,96 @@
+"""Adds up stretches: how much footage each rule and error cost."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation._time.table import source_numbers
+
+
+@dataclass(frozen=True)
+class Cost:
+    """The time with one ``outcome`` by one ``rule`` or error ("" if kept), and in how many clips and sources it lies."""
+
+    outcome: str
+    rule: str
+    seconds: float
+    person_seconds: float
+    clips: int
+    sources: int
+    longest: dict[str, Any]
+    """The longest of these stretches, as a row."""
+
+
+@dataclass(frozen=True)
+class Account:
+    """Where the time of some ``sources`` went. Kept time is the first of the ``costs``, and then the largest."""
+
+    costs: tuple[Cost, ...]
+    sources: int
+    unmeasured: int
+    """Clips of unknown length, which add no time."""
+    estimated: int
+    """Samples that are counted as if they overlapped no other, because their place in the clip was not read."""
+
+    @property
+    def seconds(self) -> float:
+        """All footage."""
+        return sum((cost.seconds for cost in self.costs), 0.0)
+
+    @property
+    def kept_seconds(self) -> float:
+        """The footage that is in at least one sample."""
+        return sum((cost.seconds for cost in self.costs if cost.outcome == "kept"), 0.0)
+
+    def as_json(self) -> dict[str, Any]:
+        """The totals, and ``spent``: a row for each cost."""
+        return {
+            "sources": self.sources,
+            "seconds": round(self.seconds, 6),
+            "kept_seconds": round(self.kept_seconds, 6),
+            "clips_of_unknown_length": self.unmeasured,
+            "estimated_samples": self.estimated,
+            "spent": [
+                {
+                    "outcome": cost.outcome,
+                    "because": cost.rule,
+                    "seconds": round(cost.seconds, 6),
+                    "person_seconds": round(cost.person_seconds, 6),
+                    "sources": cost.sources,
+                }
+                for cost in self.costs
+            ],
+        }
+
+
+def account_of(batches: Iterable[pa.Table]) -> Account:
+    """The account of these tables of stretches, each of which has whole sources."""
+    costs: dict[tuple[str, str], Cost] = {}
+    sources = unmeasured = estimated = 0
+    for batch in batches:
+        numbers, lengths = source_numbers(batch), pc.subtract(batch["t1_s"], batch["t0_s"])
+        sources += int(numbers.max(initial=-1)) + 1
+        unmeasured += pc.sum(pc.and_(pc.equal(lengths, 0), pc.not_equal(batch["outcome"], "kept"))).as_py() or 0
+        estimated += pc.sum(batch["estimated"]).as_py() or 0
+        order = pc.array_sort_indices(lengths.combine_chunks(), order="descending")
+        table = batch.select(["outcome", "seconds", "person_seconds", "clip_id"])
+        table = table.append_column("rule", pc.fill_null(batch["rule"], "")).append_column("source", [numbers])
+        table = table.take(order).append_column("row", order)
+        sums = [("seconds", "sum"), ("person_seconds", "sum"), ("clip_id", "count_distinct")]
+        sums += [("source", "count_distinct"), ("row", "first")]
+        for row in table.group_by(["outcome", "rule"], use_threads=False).aggregate(sums).to_pylist():
+            key, (longest,) = (row["outcome"], row["rule"]), batch.slice(row["row_first"], 1).to_pylist()
+            was = costs.get(key) or Cost(*key, 0.0, 0.0, 0, 0, longest)
+            costs[key] = replace(
+                was,
+                seconds=was.seconds + row["seconds_sum"],
+                person_seconds=was.person_seconds + row["person_seconds_sum"],
+                clips=was.clips + row["clip_id_count_distinct"],
+                sources=was.sources + row["source_count_distinct"],
+                longest=max(was.longest, longest, key=lambda each: each["t1_s"] - each["t0_s"]),
+            )
+    ordered = sorted(costs.values(), key=lambda c: (c.outcome != "kept", -c.seconds, -c.person_seconds, c.rule))
+    return Account(tuple(ordered), sources, unmeasured, estimated)

@@ -1,0 +1,95 @@
+"""Plain words for times, and for what became of them."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from faceloom.curation._stretches import LEFTOVER, LIMIT
+from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.reasons import in_words
+
+LABELS = {
+    LEFTOVER: "too short for another sample",
+    LIMIT: "over your limit on samples",
+    NOT_CHOSEN: "outside the chosen windows",
+    REMOVED: "sample was removed",
+    "duplicate": "copy of another file",
+    "too_short": "clip too short",
+    "too_few_frames": "frame rate too low",
+    "crowd": "too many people",
+    "no_face": "no face",
+    "second_face": "a second face",
+    "inset": "face in an inset picture",
+    "face_too_small": "face too small",
+    "face_too_small_in_window": "face too small for the crop",
+    "face_too_large": "face too close",
+    "face_lost": "face lost",
+    "shot_too_short": "shot too short",
+    "second_face_in_shot": "not alone for long enough",
+    "no_window": "face lost too often",
+    "face_outside": "face partly out of the picture",
+    "poster": "face on a poster or screen",
+    "mirror": "mirror image",
+    "other_face": "another person in every crop",
+    "frozen": "still picture",
+    "blurred": "blurred face",
+    "identity": "person changes",
+    "identity_in_shot": "person changes within the shot",
+    "identity_looks": "face does not look the same throughout",
+    "yaw": "head turned to the side",
+    "pitch_median": "head held up or down",
+    "pitch": "head nods too far",
+    "roll": "head tilted",
+    "pose": "head turned and tilted",
+    "occluded": "face covered",
+    "speed": "head moves too fast",
+    "motion": "too little motion",
+    "upscale": "resolution too low",
+    "padding": "black bars too wide",
+    "no_speech": "too little speech",
+    "still_lips": "speech with still lips",
+    "voice": "voice does not match the lips",
+    "out_of_sync": "audio out of sync",
+    "hand": "hand in front of the face",
+    "text": "text in the crop",
+    "face_text": "text on the face",
+}
+_UNUSED = {
+    LEFTOVER: "breaks no rule, but is too short for another sample",
+    LIMIT: "passes, but window.most or window.per_minute allows no more samples",
+    NOT_CHOSEN: "only the best windows of this clip were taken; window.tile=true tries every second",
+    REMOVED: "was kept, but its sample is no longer in this dataset",
+}
+
+
+def label(outcome: str, rule: str | None) -> str:
+    """A few words for the time with this ``outcome`` by this ``rule`` or error. A user's own rule keeps its name."""
+    if outcome == "failed":
+        return "could not be processed"
+    if outcome == "unknown":
+        return "to be curated again"
+    return LABELS.get(rule, rule) if rule else outcome
+
+
+def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
+    """What became of a ``stretch``, with the value that was measured."""
+    outcome, rule = stretch["outcome"], stretch["rule"]
+    if outcome == "rejected" and stretch["value"] is not None:
+        with suppress(KeyError):  # a rule of another version
+            return in_words(rule, stretch["value"], stretch["threshold"], config)
+    return _UNUSED.get(rule, rule) if outcome == "unused" else label(outcome, rule)
+
+
+def amount(seconds: float, whole_s: float) -> str:
+    """``seconds`` in the unit that suits ``whole_s``, so that the parts of a whole can be compared."""
+    if whole_s >= 3 * 3600:
+        return f"{seconds / 3600:,.2f} h"
+    return f"{seconds / 60:,.1f} min" if whole_s >= 180 else f"{seconds:.1f} s"
+
+
+def clock(time_s: float) -> str:
+    """A time in a video, as players show it: ``1:02.5`` or ``1:00:02.5``."""
+    minutes, tenths = divmod(round(time_s * 10), 600)
+    hours = f"{minutes // 60}:{minutes % 60:02}" if minutes >= 60 else str(minutes)
+    return f"{hours}:{tenths / 10:04.1f}"

@@ -1,0 +1,184 @@
+"""Where the time went: the account, and the commands that print it."""
+
+import json
+from collections import Counter
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from faceloom.building._display import yield_lines
+from faceloom.building._request import Request
+from faceloom.building._result import result_of
+from faceloom.curation._time.account import account_of
+from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._time.table import stretch_table
+from faceloom.curation._time.words import LABELS, amount, clock
+from faceloom.curation.audit.sql import ask
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Failed, Kept, Rejected
+from faceloom.curation.rules.table import RULES
+from tests.curation.datasets import blank_sample, write_dataset
+from tests.curation.ledgers import _FILES, table_of, write_whole_dataset
+from tests.curation.shows import show
+
+TALK = Clip("set", "talk.mp4", "/talk.mp4")
+PLAIN = {"duration_s": 19.96, "source_fps": 25.0, "analysis_fps": 12.0, "single_run_s": 19.9, "face_height_px": 90.0}
+
+
+def spent(*batches):
+    return {cost.rule or cost.outcome: round(cost.seconds, 4) for cost in account_of(batches).costs}
+
+
+def stretches(rows):
+    return stretch_table(table_of(rows), 49, {})
+
+
+@st.composite
+def lanes(draw):
+    """Source, clip, lane, start, end and cause; clips of a source overlap."""
+    told = []
+    for source, clip, lane in draw(st.sets(st.tuples(*[st.integers(0, 1)] * 3), min_size=1)):
+        times = sorted(draw(st.sets(st.integers(0, 12), min_size=2, max_size=5)))
+        for start, end in pairwise(times):
+            told.append((source, clip, lane, start, end, draw(st.sampled_from(["kept", "yaw", "frozen", "limit"]))))
+    return told
+
+
+@given(lanes())
+@settings(max_examples=40, deadline=None)
+def test_each_second_counts_once_as_kept_or_in_equal_parts_for_those_who_lose_it(told):
+    rows, expected, people = [], Counter(), Counter()
+    for source, clip in {each[:2] for each in told}:
+        own = [each[2:] for each in told if each[:2] == (source, clip)]
+        rows += show(Clip("set", f"{source}.mp4", "/", t1_s=20.0 + clip), *own)
+    for source in (0, 1):
+        for second in range(12):
+            causes = [each[5] for each in told if each[0] == source and each[3] <= second < each[4]]
+            people.update(causes)
+            for cause in causes:
+                expected[cause] += (cause == "kept") / causes.count("kept") if "kept" in causes else 1 / len(causes)
+    costs = account_of([stretches(rows)]).costs
+    assert {cost.rule or "kept": cost.seconds for cost in costs} == pytest.approx(dict(expected), abs=1e-5)
+    assert {cost.rule or "kept": cost.person_seconds for cost in costs} == pytest.approx(dict(people))
+
+
+def test_a_sample_that_failed_or_was_removed_or_decided_again_is_not_kept_time():
+    first, failed, rejected, _ = show(TALK, *((0, t, t + 4, "kept") for t in (0, 4, 8, 12)))
+    failed, rejected = (
+        replace(failed, outcome=Failed("flow", "Died", "")),
+        replace(rejected, outcome=Rejected("yaw", 9, 5)),
+    )
+    assert spent(stretches([first, failed, rejected])) == {"kept": 4, "Died": 4, "yaw": 4, "removed": 4}
+    assert spent(stretches(show(TALK, (0, 0, 4, "kept"), (0, 4, 7, "kept"))[1:])) == {"kept": 3}
+
+
+def test_rows_without_stretches_count_as_far_as_their_length_is_known():
+    rows = [
+        Decision(TALK, Rejected("yaw", 61, 45), PLAIN),
+        Decision(Clip("set", "piece.mp4", "/", 60.0, 90.0), Failed("face", "Died", "")),
+        Decision(Clip("set", "short.mp4", "/", 60.0, 9e9), Failed("probe", "SpanError", "")),
+        Decision(Clip("set", "empty.mp4", "/"), Failed("probe", "Empty", "")),
+    ]
+    # As a release wrote it.
+    table = stretch_table(table_of(rows).drop_columns(["stretches", "lane", "of_clip"]), 49, {})
+    assert spent(table) == {"Died": 30, "yaw": 20, "SpanError": 0, "Empty": 0}
+    assert account_of([table]).unmeasured == 2
+
+
+@pytest.mark.parametrize("origin_s", [0.0, 1.4])
+def test_the_first_of_the_best_windows_is_found_in_its_sample_or_else_estimated(tmp_path, monkeypatch, origin_s):
+    further = replace(TALK, t0_s=8.0, t1_s=8 + 49 / 12)
+    rows = [Decision(TALK, Kept(), PLAIN), Decision(further, Kept(), PLAIN, of_clip=TALK.clip_id, window=1)]
+    samples = {clip: blank_sample(clip) | _FILES for clip in (TALK, further)}
+    for clip, start_s in ((TALK, 6), (further, 8)):
+        samples[clip]["meta.json"]["pts_s"] = [origin_s + start_s + i / 12 for i in range(49)]
+    write_dataset(tmp_path, [rows], samples)
+    (table,) = stretch_batches(tmp_path)
+    assert table["t0_s"].to_pylist() == pytest.approx([0, 6, 8, 8 + 49 / 12])
+    assert spent(table) == {"kept": 6.0833, "not_chosen": 13.9167}
+    assert not account_of([table]).estimated
+    monkeypatch.setattr("faceloom.curation._time.reading.LOOKED_UP", 0)
+    assert spent(*stretch_batches(tmp_path)) == {"kept": 8.1667, "not_chosen": 11.8333}
+    assert account_of(stretch_batches(tmp_path)).estimated == 1
+
+
+@pytest.fixture
+def built(tmp_path):
+    """A video in two pieces, with others between them, and a second person who was chosen by a box."""
+    blocks = [
+        show(
+            replace(TALK, t1_s=60.0), (0, 0, 40, "kept"), (1, 0, 20, "kept"), (1, 20, 60, "yaw"), (0, 40, 60, "frozen")
+        ),
+        show(Clip("set", "[b]title.mp4", "/t.mp4"), (None, 0, 30, "no_face")),
+        [Decision(Clip("set", "empty.mp4", "/e.mp4"), Failed("probe", "EmptyFileError", "/e.mp4 has zero bytes; fix"))],
+        show(replace(TALK, t0_s=60.0), (0, 60, 66, "limit"), (0, 66, 90, "yaw")),
+        show(replace(TALK, t0_s=80.0, box=(0, 0, 9, 9)), (0, 80, 90, "kept")),
+    ]
+    write_whole_dataset(tmp_path / "dataset", blocks)
+    return tmp_path / "dataset"
+
+
+SPENT = {"kept": 50, "no_face": 30, "yaw": 24, "frozen": 10, "limit": 6, "EmptyFileError": 0}
+
+
+def test_a_source_is_counted_as_a_whole_however_far_apart_its_clips_are(built, monkeypatch):
+    monkeypatch.setattr("faceloom.curation._time.reading._BATCH_ROWS", 1)
+    batches = list(stretch_batches(built))
+    assert [set(batch["source_key"].to_pylist()) for batch in batches] == [
+        {"[b]title.mp4"},
+        {"empty.mp4"},
+        {"talk.mp4"},
+    ]
+    assert list(spent(*batches).items()) == list(SPENT.items())
+
+
+def test_status_and_sql_agree(built, run, monkeypatch):
+    time = json.loads(run("status", built, "--json")[1])["time"]
+    assert {row["because"] or "kept": row["seconds"] for row in time["spent"]} == SPENT
+    assert (time["sources"], time["seconds"], time["kept_seconds"], time["clips_of_unknown_length"]) == (3, 120, 50, 1)
+    assert dict(ask(built, "SELECT coalesce(rule, outcome), sum(seconds) FROM stretches GROUP BY 1").rows) == SPENT
+    joined = "SELECT sum(person_seconds) FROM stretches JOIN ledger ON sample = ledger.clip_id"
+    assert ask(built, joined).rows == ((70,),)
+    monkeypatch.setenv("COLUMNS", "200")
+    cells = [[cell.strip() for cell in line.split("│")[1:-1]] for line in run("status", built)[1].splitlines()]
+    assert ["rejected", "yaw", "head turned to the side", "24.0 s", "20.0 %", "64.0 s"] in cells
+
+
+def test_a_build_ends_with_the_same_account_by_video(built):
+    result = result_of(Request(built.parent, built.parent), None)
+    assert {reason.name: reason.seconds for reason in result.reasons} | {"kept": result.seconds_out} == SPENT
+    assert list(yield_lines(result, CurationConfig()))[:-1] == [
+        "in:   120.0 s in 3 videos",
+        f"out:  50.0 s (42 %) in 3 samples, 70.0 s with each person counted: {built}",
+        "rest: 30.0 s  no face (no_face) in 1 video, such as [b]title.mp4: shows a face for 61 s (minimum 45 s)",
+        "      24.0 s  head turned to the side (yaw) in 1 video, such as talk.mp4 at 0:20.0: the head turns 61° to the "
+        "side (maximum 45°)",
+        "      10.0 s  still picture (frozen) in 1 video, such as talk.mp4 at 0:40.0: the picture does not change in "
+        "6100 % of the frames (maximum 4500 %)",
+        "       6.0 s  over your limit on samples (limit) in 1 video: window.most=4",
+        "       0.0 s  could not be processed (EmptyFileError) in 1 video, such as empty.mp4: has zero bytes",
+    ]
+
+
+def test_explain_lists_the_stretches_of_a_clip(built, run, monkeypatch):
+    clip_id = replace(TALK, t1_s=60.0).clip_id
+    told = json.loads(run("explain", built, clip_id, "--json")[1])["stretches"]
+    assert [(each["lane"], each["t0_s"], each["rule"]) for each in told] == [
+        (0, 0, None),
+        (1, 0, None),
+        (1, 20, "yaw"),
+        (0, 40, "frozen"),
+    ]
+    monkeypatch.setenv("COLUMNS", "200")
+    assert "the head turns 61° to the side (maximum 45°)" in run("explain", built, clip_id)[1]
+
+
+def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
+    assert {rule.name for rule in RULES} <= LABELS.keys()
+    assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
+    assert [amount(90, whole_s) for whole_s in (100, 1000, 20_000)] == ["90.0 s", "1.5 min", "0.03 h"]
