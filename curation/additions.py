@@ -38,6 +38,8 @@ class Additions:
     """What must not come into the dataset again."""
     refused: int
     """How many clips of the manifest stay out for that reason."""
+    _is_new: NDArray[np.bool_] | None = None
+    """For each clip of the manifest that counts."""
 
     def blocks(self, size: int) -> Iterator[list[Clip]]:
         """The new clips in order, ``size`` at a time."""
@@ -100,14 +102,15 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
         rows[block] = len(ids[-1])
     outcomes = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "outcome"])
     known = np.sort(np.concatenate([*ids, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
-    new = found = refused = 0
+    found = refused = 0
+    is_new = bytearray()
     copies: dict[tuple[str, str], str] = {}
     for clips in manifest.blocks(_READ_CLIPS, limit):
         for clip, is_known in zip(clips, _among(clips, known), strict=True):
+            stays_out = not is_known and _refused(clip, taken_down)
+            refused += stays_out
+            is_new.append(not (is_known or stays_out))
             if not is_known:
-                stays_out = _refused(clip, taken_down)
-                refused += stays_out
-                new += not stays_out
                 continue
             found += 1
             if clip.duplicate_of:
@@ -117,7 +120,8 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
             f"{out} has {len(known)} clips, and {manifest.path} lists none of them: it is the manifest of another dataset; "
             "choose another --out, or list the old footage and the new in one manifest to add to the dataset"
         )
-    return Additions(manifest, limit, known, tuple(rows), new, copies, taken_down, refused)
+    new = np.frombuffer(is_new, bool)
+    return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new)
 
 
 def _refused(clip: Clip, taken_down: KeptOut) -> bool:

@@ -11,8 +11,9 @@ import numpy.typing as npt
 from rich.table import Table
 
 from faceloom.curation.audit.sql import ask
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, prepare
+from faceloom.curation.preflight import _NO_LIMIT, SAMPLE_MIB, CurationPlan, prepare
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards.dataset import TRIAL_FOLDER
@@ -97,15 +98,18 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         with tempfile.TemporaryDirectory(prefix="faceloom-sample-") as folder:
             manifest = Path(folder) / "sample.parquet"
             write_manifest(chosen, manifest)
-            trial = prepare(plan.config.model_copy(update={"run": run}), manifest, out, None, plan.all_statistics)
+            video = plan.config.video.model_copy(update={"piece_s": 0.0})  # these are pieces already
+            trial = prepare(
+                plan.config.model_copy(update={"run": run, "video": video}), manifest, out, None, plan.all_statistics
+            )
             decide(trial)
         costs = np.array(ask(out, _MEASURED).rows, np.float64)
     finally:
         remove_folder(out)
-    most = plan.config.window.most
+    most = _most_samples(plan.config)
     samples, cpu_s, flow_s, stored = (
         estimate(column, clips, largest)
-        for column, largest in zip(costs.T, (most, None, None, most * SAMPLE_MIB * 2**20), strict=True)
+        for column, largest in zip(costs.T, (most, None, None, most and most * SAMPLE_MIB * 2**20), strict=True)
     )
     gpus = run.flow.gpus
     return Budget(
@@ -116,6 +120,11 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         gpu_hours=_times(flow_s, gpus / 3600) if gpus else None,
         storage_gb=_times(stored, 1e-9),
     )
+
+
+def _most_samples(config: CurationConfig) -> int | None:
+    """The most samples that a clip can give; None if there is no limit to speak of."""
+    return config.window.most if config.window.most < _NO_LIMIT else None
 
 
 def sample(plan: CurationPlan, count: int) -> tuple[list[Clip], int]:

@@ -9,11 +9,12 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from faceloom.curation._pieces import piece_s
 from faceloom.curation._time.account import Account
 from faceloom.curation._time.words import amount, label
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.measure.flow import FlowConfig
-from faceloom.curation.preflight import CurationPlan, PoolSizes
+from faceloom.curation.preflight import _NO_LIMIT, CurationPlan, PoolSizes
 from faceloom.host._plural import counted
 
 _FACE_TOKENS = {
@@ -27,9 +28,11 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     """The plan of a run in words. ``resources`` are the cluster's, ``sizes`` those of the pools."""
     manifest = plan.record.manifest
     added = f"; {plan.additions.clips} new, {sum(manifest.earlier)} decided before" if plan.additions else ""
+    size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
     return {
-        "manifest": f"{plan.manifest.path} ({counted(plan.manifest.clips, 'clip')})",
-        "clips": f"{manifest.clips} in {counted(manifest.blocks, 'block')} of {manifest.block_clips}{added}",
+        "manifest": f"{plan.manifest.path} ({counted(plan._listed.clips, 'clip')})",
+        **_footage_row(plan),
+        "clips": f"{manifest.clips} in {counted(manifest.blocks, 'block')} of {size}{added}",
         "done": f"{len(plan.done)} blocks",
         "to do": f"{plan.blocks_left} blocks",
         "output": str(plan.out),
@@ -39,9 +42,18 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "models": f"to download when the run starts: {', '.join(plan.to_fetch)}" if plan.to_fetch else "all present",
         "face tokens": _FACE_TOKENS[plan.config.face.encoder],
         "crop": plan.config.crop.mode,
-        "windows": f"up to {plan.config.window.most} per clip",
+        "windows": f"up to {most} per clip" if (most := plan.config.window.most) < _NO_LIMIT else "all that pass",
         "all statistics": "yes" if plan.all_statistics else "no",
         "run": plan.record.config_fingerprint,
+    }
+
+
+def _footage_row(plan: CurationPlan) -> dict[str, str]:
+    if (pieces := plan._pieces) is None:
+        return {}
+    unread = f"; not counted or cut yet: {counted(pieces.unread, 'clip')}" if pieces.unread else ""
+    return {
+        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; long clips in pieces of {piece_s(plan.config):g} s{unread}"
     }
 
 

@@ -1,18 +1,23 @@
 """Finds everything that can be known to be wrong before any work is done, and plans the run."""
 
+import math
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+from numpy.typing import NDArray
 
 from faceloom import revisions
 from faceloom.config import differences
+from faceloom.curation._lengths import merged, stored_lengths
+from faceloom.curation._pieces import Pieces, block_sizes, cut, piece_s
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.config import (
@@ -54,6 +59,9 @@ SAMPLE_MIB = 4
 """Size of a finished sample in MiB, face tokens included. Only the decision when to start a new block depends on it."""
 _PROBED_FILES = 20
 _LARGEST_BLOCK = 256
+_USUAL_SAMPLES = 4
+_NO_LIMIT = 1000
+"""From here on, ``window.most`` says nothing about how many samples a clip will have."""
 _MOST_OWN_RULES = 64  # the audit numbers all rules in an int8
 
 
@@ -74,6 +82,22 @@ class CurationPlan:
     """The clips to decide, if the dataset has clips of earlier manifests; else None, and all of the manifest's count."""
     record_name: str = RECORD_NAME
     """Where the record is kept until the run is complete."""
+    _pieces: Pieces | None = None
+    """With ``video.piece_s``. ``manifest`` and ``limit`` are then those of the pieces."""
+
+    @property
+    def _listed(self) -> Manifest:
+        """The manifest as it was given."""
+        return self.manifest if self._pieces is None else self._pieces.listed
+
+    def _seconds(self) -> dict[int, NDArray[np.float64]]:
+        """The seconds of each clip, by block, for the blocks of this manifest; empty without pieces."""
+        if self._pieces is None:
+            return {}
+        summary = self.record.manifest
+        numbers = range(len(summary.earlier), summary.blocks)
+        ends = np.cumsum([summary.block_rows(number) for number in numbers], dtype=int)
+        return dict(zip(numbers, np.split(_new_seconds(self._pieces, self.additions), ends), strict=False))
 
     @property
     def blocks_left(self) -> int:
@@ -89,6 +113,9 @@ class CurationPlan:
         """The number and the clips of each block that is not done."""
         size, earlier = self.record.manifest.block_clips, len(self.record.manifest.earlier)
         blocks = self.manifest.blocks(size, self.limit) if self.additions is None else self.additions.blocks(size)
+        if sizes := self.record.manifest.sizes:
+            remaining = chain.from_iterable(blocks)
+            blocks = (list(islice(remaining, rows)) for rows in sizes)
         for number, clips in enumerate(blocks, earlier):
             if number not in self.done:
                 yield number, clips
@@ -107,11 +134,27 @@ def prepare(
     Raises :class:`UserError` that names the problem and the remedy: an unusable manifest, a wrong model file, a model that
     the user must supply, or an output folder that cannot be written to or belongs to another run.
     """
+    return _prepare(config, manifest_path, out, limit, all_statistics)
+
+
+def _prepare(
+    config: CurationConfig,
+    manifest_path: Path,
+    out: Path,
+    limit: int | None = None,
+    all_statistics: bool = False,
+    *,
+    earlier: CurationPlan | None = None,
+    most_read: float = math.inf,
+) -> CurationPlan:
+    """As :func:`prepare`. Lengths that an ``earlier`` plan has found are not read again.
+
+    A plan that is only shown may stop after the lengths of ``most_read`` clips.
+    """
     manifest = open_manifest(manifest_path)
     _refuse_absent_footage(manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
-    clips = manifest.count(limit)
     complete, before = _records_of(out)
     if before and DECLARATIONS in before.config and not complete and not committed(out, before.manifest.blocks):
         before = None  # a measure that stopped the run before it stored anything may be fixed
@@ -122,6 +165,13 @@ def prepare(
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     missing = to_fetch(weights(config))
+    _check_writable(out)
+    pieces = None
+    if config.video.piece_s:
+        known = merged(stored_lengths(out), *([earlier._pieces.lengths] if earlier and earlier._pieces else []))
+        pieces = cut(manifest, limit, config, known, kept_out(out), most_read)
+        manifest, limit = pieces.manifest, limit and len(pieces.seconds)
+    clips = manifest.count(limit)
     block = config.run.block_clips or (block_clips(clips) if before is None else before.manifest.block_clips)
     config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": block})})
     prints = _fingerprints(config)
@@ -139,7 +189,6 @@ def prepare(
         licences=_licences(manifest, clips, out),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
     )
-    _check_writable(out)
     if before is not None:
         _refuse_other_run(before, record, out)
     added = additions(manifest, limit, out, None if before is None else before.manifest)
@@ -147,12 +196,45 @@ def prepare(
         record = _continued(before, record, added)
     elif added is not None:
         record = record.model_copy(update={"manifest": added.summary(block)})
+    if pieces is not None and record is not before:
+        summary = _sized(record.manifest, before, _new_seconds(pieces, added), piece_s(config))
+        record = record.model_copy(update={"manifest": summary})
     done = frozenset(committed(out, record.manifest.blocks))
     for fragment, source in parquet_sources([ledger_path(out, part) for part in sorted(done)]):
         _refuse_foreign_fragment(fragment, source, record)
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
-    return CurationPlan(config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name)
+    return CurationPlan(config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces)
+
+
+def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]:
+    """The seconds of those clips that make the blocks of this manifest."""
+    return pieces.seconds if added is None or added._is_new is None else pieces.seconds[added._is_new]
+
+
+def _sized(
+    summary: ManifestSummary, before: DatasetRecord | None, seconds: NDArray[np.float64], step_s: float
+) -> ManifestSummary:
+    """``summary`` with fewer clips in a block where they are long. A run that resumes keeps its blocks."""
+    if before is not None and _unsized(before.manifest) == summary:
+        return before.manifest
+    sizes = tuple(block_sizes(seconds, summary.block_clips, step_s))
+    if all(size == summary.block_clips for size in sizes[:-1]):
+        return summary
+    return summary.model_copy(update={"sizes": sizes, "blocks": len(summary.earlier) + len(sizes)})
+
+
+def _unsized(summary: ManifestSummary) -> ManifestSummary:
+    """``summary`` as it would be if all blocks of its last manifest had ``block_clips`` rows."""
+    if not summary.sizes:
+        return summary
+    return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)
+
+
+def _expected_samples(config: CurationConfig) -> int:
+    """How many samples an undecided clip counts as. A limit that is not meant to bind would leave most workers idle."""
+    most = config.window.most
+    return min(most, _USUAL_SAMPLES) if config.video.piece_s or most >= _NO_LIMIT else most
 
 
 def block_clips(clips: int) -> int:
@@ -266,6 +348,12 @@ def large_block(config: CurationConfig) -> str | None:
     The limit would not help: one block may always run.
     """
     run, most = config.run, config.window.most
+    if config.video.piece_s:  # a block has a few pieces of footage
+        return None
+    if most >= _NO_LIMIT:
+        return (
+            "without pieces, memory and the size of a shard grow with the length of a clip; add --set video.piece_s=60"
+        )
     block = run.block_clips or _LARGEST_BLOCK
     mib = block * most * SAMPLE_MIB
     if mib <= run.held_mib:
@@ -448,7 +536,7 @@ def _continued(before: DatasetRecord, now: DatasetRecord, added: Additions | Non
     if added is None:
         return now.model_copy(update={"complete": before.complete})
     manifest = added.summary(now.manifest.block_clips)
-    if manifest == before.manifest or (before.complete and not added.clips):
+    if manifest == _unsized(before.manifest) or (before.complete and not added.clips):
         return before
     continues = (*before.continues, before.checksum) if before.complete else before.continues
     licences = tuple(sorted({*before.licences, *now.licences}))
@@ -467,7 +555,7 @@ def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> N
                 "choose another --out"
             )
     changes = differences(before.config, now.config)
-    old, new = before.manifest, now.manifest
+    old, new = _unsized(before.manifest), now.manifest
     if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier:
         changes += differences(old.model_dump(), new.model_dump(), "manifest")
     if not changes:

@@ -7,16 +7,17 @@ memory.
 
 import dataclasses
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 import ray
 
+from faceloom.curation._lengths import store_lengths
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, pool_sizes
+from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, _expected_samples, pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import Statistic, own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
@@ -39,6 +40,8 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 
 _BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
+_MOST_RETURNED = 16
+"""Up to this ``window.most``, a call returns one object for each sample that there may be. Beyond, it returns a stream."""
 
 
 class Runner:
@@ -49,6 +52,7 @@ class Runner:
         self._sizes = sizes
         self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
+        self._undecided_s: dict[str, float] = {}
 
     def run(self) -> Progress:
         """Decide every block that has no ledger fragment, then mark the dataset as complete. Returns the final progress.
@@ -74,6 +78,8 @@ class Runner:
             remove_temporaries(folder)
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
+        if plan._pieces is not None:
+            store_lengths(plan.out, plan._pieces.lengths)
         for block in plan.never_written:
             ray.get(self.write(block, [], []))
         if plan.blocks_left:
@@ -93,6 +99,8 @@ class Runner:
             return start_worker(FlowWorker, run.flow, settings, self._plan.record.fingerprints.get("face_tokens"))
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
+            if streams:
+                return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
             return worker.decide_as_objects.options(num_returns=1 + most).remote(clip)
 
         def sizes(resources: Mapping[str, float]) -> tuple[int, int]:
@@ -100,16 +108,18 @@ class Runner:
             return fitting.face, fitting.flow
 
         most = config.window.most
+        streams = most > _MOST_RETURNED
         face: PoolSpec[Clip, Decision] = PoolSpec(
             "face",
             self._sizes.face,
             face_worker,
             decide,
-            most,
+            _expected_samples(config),
             deadline_s=run.face.deadline_s,
             allow=lambda worker, clip: worker.allowance_s.remote(clip),
             recycle_after=run.face.recycle_clips,
             needs=run.face.needs,
+            close=lambda worker: worker._close.remote(),
         )
         flow: PoolSpec[Clip, Decision] = PoolSpec(
             "flow",
@@ -123,7 +133,7 @@ class Runner:
         return Engine(
             self,
             (face, flow),
-            self._plan.blocks(),
+            self._blocks(),
             item_mib=SAMPLE_MIB,
             held_mib=run.held_mib,
             where=str(self._plan.out),
@@ -132,6 +142,16 @@ class Runner:
             sizes=sizes,
             wait_s=run.wait_s,
         )
+
+    def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
+        """The blocks to do. With pieces, the progress also counts their footage."""
+        seconds = self._plan._seconds()
+        self.progress._footage_s = sum(float(each.sum()) for each in seconds.values())
+        self.progress._decided_s = sum(float(seconds[block].sum()) for block in self._plan.done & seconds.keys())
+        for block, clips in self._plan.blocks():
+            if seconds:
+                self._undecided_s.update(zip((clip.clip_id for clip in clips), seconds[block].tolist(), strict=True))
+            yield block, clips
 
     def name(self, clip: Clip) -> str:
         """The clip's source key."""
@@ -173,6 +193,7 @@ class Runner:
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
+            self.progress._decided_s += self._undecided_s.pop(clip.clip_id, 0.0)
             self._watch.metrics.footage(decision.statistics.get("duration_s", 0.0))
         if failure is not None:
             self._watch.failed(clip.clip_id, clip.source_key, failure)

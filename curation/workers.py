@@ -6,7 +6,7 @@ frames.
 """
 
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -15,19 +15,22 @@ import ray
 
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, own_measures
-from faceloom.curation.footage.video import Probe, probe
+from faceloom.curation.footage.video import _LONGEST_H, OversizedVideoError, Probe
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
+from faceloom.curation.steps._survey import is_surveyed
+from faceloom.curation.steps._tiles import _MEASURED_STEP
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.steps.examine import FaceTools, Findings, Passed, examine, make_draft
-from faceloom.curation.steps.fetch import LocalSource
+from faceloom.curation.steps.fetch import LocalSource, _Sources
 from faceloom.curation.steps.finish import FlowTools, finish
 from faceloom.curation.steps.sampling import pixels_in_span
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
+from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -47,6 +50,7 @@ class FaceWork:
             torch.set_num_threads(1)  # also because the last bits of a network's output may depend on it
         self._config = config
         self._all_statistics = all_statistics
+        self._sources = _Sources(config.storage)
         bring_to_node(face_weights(config))
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config)
 
@@ -56,62 +60,83 @@ class FaceWork:
         The size of a clip is known only after it has been opened.
         """
         clock = StepClock()
-        if self._opened is not None:
-            self._opened[0].close()
-        source = LocalSource(clip, self._config.storage)
+        source = self._sources.open(clip)
         self._opened = source, None, clock
         try:
             path = source.path(clock)
             with clock.step("probe"):
-                probed = probe(path)
-            pixels = pixels_in_span(probed, clip)
+                probed = self._sources.probe(path)
+            pixels = pixels_in_span(probed, clip) + _skipped_pixels(probed, clip)
         except Exception:
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
         self._opened = source, probed, clock
         per_gigapixel_s = self._config.run.face.deadline_s_per_gigapixel
-        return clock.wall_s.get("fetch", 0.0) + pixels / 1e9 * per_gigapixel_s + self._measuring_s(clip, probed)
+        people = 1
+        if is_surveyed(clip, self._config):  # each person is followed, and all their frames may become samples
+            people = self._config.character.max_people if self._config.character.each and clip.box is None else 1
+            pixels += round(people * _span_s(clip, probed) * self._config.video.fps) * HEIGHT * WIDTH
+        measuring_s = people * self._measuring_s(clip, probed)
+        return clock.wall_s.get("fetch", 0.0) + pixels / 1e9 * per_gigapixel_s + measuring_s
 
     def _measuring_s(self, clip: Clip, probed: Probe) -> float:
         """What the added measures may take. If they reject every window, they see them all."""
         config = self._config
-        whole_s = float(probed.pts_s[-1] - probed.pts_s[0])
-        span_s = max(0.0, min(whole_s, clip.t1_s or whole_s) - clip.t0_s)
-        windows = 1 + span_s * config.video.fps / config.window.stride
+        stride = _MEASURED_STEP if is_surveyed(clip, config) else config.window.stride
+        windows = 1 + _span_s(clip, probed) * config.video.fps / stride
         return windows * (2 if config.window.longer_s else 1) * sum(own.window_s for own in own_measures(config))
 
     def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
         """The decision on ``clip``; if it has passed every rule so far, one for each window to keep, with its draft."""
-        source, probed, clock = LocalSource(clip, self._config.storage), None, StepClock()
-        if self._opened is not None and self._opened[0].clip == clip:
-            source, probed, clock = self._opened
-            self._opened = None
+        return list(self._decisions(clip))
+
+    def _decisions(self, clip: Clip) -> Iterator[tuple[Decision, Draft | None]]:
+        opened, self._opened = self._opened, None
+        if opened is None or opened[0].clip != clip:
+            opened = self._sources.open(clip), None, StepClock()
         try:
-            (first, draft), *others = self._decide(source, probed, clock)
-            return [(replace(first, retries=source.retries), draft), *others]
+            for decision, draft in self._decide(*opened):
+                yield decision if decision.window else replace(decision, retries=opened[0].retries), draft
         finally:
-            source.close()
+            if not clip.t0_s and clip.t1_s is None:  # no other part of this source will follow
+                self._close()
+
+    def _close(self) -> None:
+        self._sources.close()
+
+    def _decide_as_stream(self, clip: Clip) -> Iterator[Any]:
+        """The draft of each window as soon as it is made, and then the list of decisions. There may be any number."""
+        decisions = []
+        for decision, draft in self._decisions(clip):
+            decisions.append(decision)
+            yield draft
+        worn = resident_mib() > face_pool(self._config).recycle_mib
+        yield [replace(decision, worn=worn) for decision in decisions]
 
     def _decide(
         self, source: LocalSource, probed: Probe | None, clock: StepClock
-    ) -> list[tuple[Decision, Draft | None]]:
+    ) -> Iterator[tuple[Decision, Draft | None]]:
         clip, findings = source.clip, Findings({})
         try:
             path = source.path(clock)
+            with clock.step("probe"):
+                probed = probed or self._sources.probe(path)
+                if self._config.video.piece_s:
+                    _refuse_long(clip, probed)
             examine(clip, self._tools, self._config, findings, clock, self._all_statistics, probed, path)
         except Exception as error:
             if machine_is_at_fault(error):
                 raise  # the engine tries the clip on another worker
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = findings.rejected or _failure(clip, clock, error, source.told)
-            return [(_decision(clip, outcome, findings, clock), None)]
+            yield _decision(clip, outcome, findings, clock), None
+            return
         if findings.passed is None:
             assert findings.rejected is not None
-            return [(_decision(clip, findings.rejected, findings, clock), None)]
+            yield _decision(clip, findings.rejected, findings, clock), None
+            return
         passed = findings.passed
-        return [
-            self._draft(source, number, passed, findings, StepClock() if number else clock)
-            for number in range(len(passed.windows))
-        ]
+        for number in range(len(passed.windows)):
+            yield self._draft(source, number, passed, findings, StepClock() if number else clock)
 
     def decide_as_objects(self, clip: Clip) -> list[Any]:
         """Like :meth:`decide`, in a form that Ray can split into objects.
@@ -203,6 +228,24 @@ def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
 
 def _limit_memory(_worker: object, mib: int) -> None:
     limit_memory(mib)
+
+
+def _span_s(clip: Clip, probed: Probe) -> float:
+    return max(0.0, min(probed.duration_s, clip.t1_s or probed.duration_s) - clip.t0_s)
+
+
+def _skipped_pixels(probed: Probe, clip: Clip) -> int:
+    """The pixels in front of ``clip`` that are decoded too, because its file can be read only from the start."""
+    if (probed.timed and not probed.joined) or not clip.t0_s:
+        return 0
+    return pixels_in_span(probed, replace(clip, t0_s=0.0, t1_s=clip.t0_s))
+
+
+def _refuse_long(clip: Clip, probed: Probe) -> None:
+    if (hours := _span_s(clip, probed) / 3600) > _LONGEST_H:
+        raise OversizedVideoError(
+            f"{clip.path} lasts {hours:.1f} hours, but at most {_LONGEST_H} are supported; split it, or list spans of it"
+        )
 
 
 def _decision(clip: Clip, outcome: Outcome, findings: Findings, clock: StepClock) -> Decision:

@@ -62,6 +62,7 @@ class ManifestSummary(Record):
 
     The last block may have fewer. If clips were added to the dataset, ``clips`` and ``blocks`` are those of all manifests
     together, ``sha256`` is that of the last one, and ``earlier`` has the number of rows in each block made from the others.
+    If blocks were sized by the length of their clips, ``sizes`` has the number of rows in each of the last manifest's.
     """
 
     sha256: str
@@ -69,6 +70,7 @@ class ManifestSummary(Record):
     blocks: int
     block_clips: int
     earlier: tuple[int, ...] = Field((), exclude_if=lambda earlier: not earlier)
+    sizes: tuple[int, ...] = Field((), exclude_if=lambda sizes: not sizes)
 
     @classmethod
     def of(cls, sha256: str, clips: int, block_clips: int, earlier: tuple[int, ...] = ()) -> "ManifestSummary":
@@ -80,12 +82,16 @@ class ManifestSummary(Record):
     @property
     def blocks_of_clips(self) -> int:
         """The number of blocks that the clips make."""
+        if self.sizes:
+            return len(self.earlier) + len(self.sizes)
         return len(self.earlier) + -(-(self.clips - sum(self.earlier)) // self.block_clips)
 
     def block_rows(self, block: int) -> int:
         """The number of manifest rows in ``block``."""
         if block < len(self.earlier):
             return self.earlier[block]
+        if self.sizes:
+            return self.sizes[block - len(self.earlier)]
         before = sum(self.earlier) + (block - len(self.earlier)) * self.block_clips
         return min(self.block_clips, self.clips - before)
 

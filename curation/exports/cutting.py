@@ -30,7 +30,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.fetch import FetchError, LocalSource
+from faceloom.curation.steps.fetch import FetchError, LocalSource, _Sources
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
@@ -116,7 +116,7 @@ class ClipCutter:
         self._target = target
         self._out = Path(out)
         self._written = self._target.written(frames)
-        self._storage = storage
+        self._sources = _Sources(storage)
         self._shapes = shapes
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
@@ -125,7 +125,7 @@ class ClipCutter:
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
         clock, target = StepClock(), self._target
-        source = LocalSource(kept.clip, self._storage)
+        source = self._sources.open(kept.clip)
         try:
             take = self._take(kept, source, clock)
             with clock.step("sound"):
@@ -151,8 +151,9 @@ class ClipCutter:
             of_item = isinstance(error, VideoError | DamageError | SourceChangedError | FetchError)
             message = source.told(message_of(error))
             return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item)), None
-        finally:
-            source.close()
+
+    def _close(self) -> None:
+        self._sources.close()
 
     def _path(self, part: Part, kept: KeptClip) -> Path:
         return self._out / self._target.file(part, kept.clip_id)
@@ -172,7 +173,7 @@ class ClipCutter:
             crop = window_of(meta) if self._shapes is None else None
         path = source.path(clock)
         with clock.step("probe"):
-            probed = probe(path)
+            probed = self._sources.probe(path)
             sample, meta = _on_timeline(sample, probed), _on_timeline(meta, probed)
             probed = _as_curated(probed, meta)
             shown = shown_frames(probed, meta, target.fps, self._written)[: self._written + later_by(target)]

@@ -79,5 +79,13 @@ class ExportRunner(Runner[KeptClip, Cut]):
         worker = CutWorker.options(num_cpus=pool.cpus)
         start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig(), plan.shapes)
         return self._one_pool(
-            "export", plan.blocks_left(), start, "cut", pool, size, wait_s=pool.wait_s, workers=size(resources)
+            "export",
+            plan.blocks_left(),
+            start,
+            "cut",
+            pool,
+            size,
+            wait_s=pool.wait_s,
+            workers=size(resources),
+            close=lambda actor: actor._close.remote(),
         )

@@ -45,6 +45,13 @@ class VideoConfig(Section):
     max_repeated_share: float = 0.3
     """Largest share of sampled frames that may repeat the previous one. Frames repeat if the source is slower than
     ``fps``."""
+    piece_s: float = Field(0.0, ge=0, le=3600, exclude_if=lambda seconds: seconds == 0)
+    """Long clips are cut into pieces of about this many seconds, which are clips of their own, so that many workers share a
+    source. A piece holds a whole number of windows. 0 turns this off."""
+
+
+_LONGEST_H = 12
+"""With pieces: the longest clip, in hours."""
 
 
 class VideoError(Exception):

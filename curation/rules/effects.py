@@ -188,6 +188,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
     Effect(("export",), "measurement", "decides where windows and their crops are", stale=_measured_from("window")),
+    Effect(("video.piece_s",), "sample", "decides which clips a long source becomes"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(
         ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")

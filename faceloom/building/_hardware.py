@@ -18,6 +18,7 @@ from faceloom.host.installation import cuda_fault
 _GPU_GIB = 8
 """GPU memory for each flow worker."""
 _MOST_ON_A_GPU = 4
+_HELD_MIB_PER_CPU = 128
 _CPUS_PER_GPU_WORKER = 4
 """A GPU is shared only as far as this many CPUs are there for each of its workers, because face workers must feed them."""
 
@@ -92,12 +93,14 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
         name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * shrink * 16) / 16}
         for name, cpus in (("face", face), ("flow", flow))
     }
+    # Each worker's samples wait for the other pieces of their block.
+    held = {"held_mib": max(config.run.held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
     if not on_gpus:
-        return {"run": pools}
+        return {"run": pools | held}
     if hardware.gpus and (fault := cuda_fault(hardware.gpus[0].driver)):
         raise UserError(f"{fault}; or work without the GPU: --set run.flow.gpus=0")
     pools["flow"]["gpus"] = 1 / max(_workers_per_gpu(hardware), 2 if config.run.face.gpus else 1)
-    return {"run": pools, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
+    return {"run": pools | held, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
 
 
 def memory_note(config: CurationConfig, hardware: Hardware) -> str | None:

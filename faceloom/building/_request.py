@@ -27,6 +27,11 @@ _SOUND_RULES = {"required": True, "min_speech_share": 0.2, "max_still_lips_share
 _MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
 
 
+def _every_second() -> dict[str, Any]:
+    """Settings that take all that passes the rules, of every person, in pieces."""
+    return {"character": {"each": True}, "window": {"most": 100_000}, "video": {"piece_s": 60.0}}
+
+
 @dataclass(frozen=True)
 class ExportOptions:
     """``--frames``, ``--size`` and ``--framing`` of a build's export."""
@@ -82,7 +87,7 @@ class Request:
     def target_settings(self) -> dict[str, Any]:
         """Default settings that compute what the trainer reads, and no more. Raises :class:`UserError` for a wrong target."""
         if self.target is None:
-            return {"face": {"encoder": "siglip"}}
+            return {"face": {"encoder": "siglip"}, **_every_second()}
         target = target_of(self.target, None)
         given = load(CurationConfig, self.config, self.overrides)
         frames = self.frames or target.usual_frames
@@ -96,10 +101,11 @@ class Request:
         tree: dict[str, Any] = {
             "flow": {"model": "none"},
             "face": {"encoder": "none"},
-            "video": {"max_fps": fps},  # frames that are closer together would make a window too short
-            "window": {"frames": analysed, "min_frames": analysed},
+            **_every_second(),
             "export": {**values(crops), "seconds": round(written / target.fps, 4)},
         }
+        tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
+        tree["window"] |= {"frames": analysed, "min_frames": analysed}
         if target.hears:
             tree["sound"] = _SOUND_RULES | ({} if given.sound.fix_sync else {"max_offset_ms": _MAX_OFFSET_MS})
             if given.sound.syncnet:

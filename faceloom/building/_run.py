@@ -1,6 +1,7 @@
 """The steps of a build, in order. All that can be refused is refused before anything in the output is replaced."""
 
 import errno
+import math
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -30,11 +31,11 @@ from faceloom.curation.notes import plan_notes
 from faceloom.curation.preflight import (
     CurationPlan,
     PoolSizes,
+    _prepare,
     inside_noise,
     large_block,
     measures_on_cpus,
     pool_sizes,
-    prepare,
 )
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
@@ -48,6 +49,9 @@ from faceloom.shards.storage import write_atomic
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
+
+_PLANNED_FILES = 1000
+"""``--plan`` reads the lengths of this many files at most, so that it stays quick."""
 
 
 class Build:
@@ -68,7 +72,7 @@ class Build:
         """Print what :meth:`run` would do. Writes no file and downloads no model."""
         request = self._request
         with self._listed() as manifest:
-            plan, sizes = self._fitted(manifest)
+            plan, sizes = self._fitted(manifest, None)
             table = plan_table(plan, connect(request.address), sizes)
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
@@ -109,17 +113,24 @@ class Build:
                     "run the same command again"
                 ) from None
 
-    def _prepared(self, config: CurationConfig, manifest: Path) -> CurationPlan:
-        plan = prepare(config, manifest, self._request.dataset)
+    def _prepared(
+        self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
+    ) -> CurationPlan:
+        with self._console.status("reading the lengths of the clips"):
+            plan = _prepare(config, manifest, self._request.dataset, earlier=earlier, most_read=most_read)
         return replace(plan, manifest=replace(plan.manifest, path=self._request.footage))
 
-    def _fitted(self, manifest: Path) -> tuple[CurationPlan, PoolSizes]:
-        """Connect to Ray, choose the settings for its hardware, and say what they are."""
+    def _fitted(self, manifest: Path, earlier: CurationPlan | None) -> tuple[CurationPlan, PoolSizes]:
+        """Connect to Ray, choose the settings for its hardware, and say what they are.
+
+        Without an ``earlier`` plan, this one is only to be shown.
+        """
         resources = connect(self._request.address)
         hardware, begun = Hardware.of_cluster(), self._begun is not None
         flow = {} if begun else flow_settings(self._config, hardware) | transcript_settings(self._config)
         config = self._request.settings(self._defaults, flow, pool_settings(self._config, hardware))
-        plan, sizes = self._prepared(config, manifest), pool_sizes(config.run, resources, config)
+        plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
+        sizes = pool_sizes(config.run, resources, config)
         self._say(choice_lines(plan.config, hardware, sizes, begun=begun))
         notes = [*plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
         notes.append(measures_on_cpus(config, resources))
@@ -137,7 +148,7 @@ class Build:
             self._say([f"nothing to do: all clips of {request.footage} are decided in {request.dataset}"])
             return
         bring_to_node(weights(plan.config))
-        plan, sizes = self._fitted(manifest)
+        plan, sizes = self._fitted(manifest, plan)
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
         with logs.log_file(log, command="curate"), progress_display(self._console, "curating") as report:
@@ -148,9 +159,9 @@ class Build:
             return
         with writing(plan.out, "build", "build"):
             if taken_down := kept_out(plan.out):
-                write_without(plan.manifest, taken_down, self._request.manifest)
+                write_without(plan._listed, taken_down, self._request.manifest)
                 return
-            with plan.manifest.file.open("rb") as listed:
+            with plan._listed.file.open("rb") as listed:
                 write_atomic(self._request.manifest, lambda stream: shutil.copyfileobj(listed, stream))
 
     def _export(self, target: str) -> tuple[int, list[str]]:

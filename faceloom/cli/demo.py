@@ -21,7 +21,9 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-FOOTAGE = ["flow.scale=0.25", "run.block_clips=4"]
+_BEST_WINDOWS = ["character.each=false", "video.piece_s=0"]
+"""The demo takes only the best windows of each clip, which is quicker than every second."""
+FOOTAGE = ["flow.scale=0.25", "run.block_clips=4", "window.most=4", *_BEST_WINDOWS]
 """Overrides of the config ``cpu``. Every threshold has its default."""
 
 _SHORT = ["stages.base.steps=400", "stages.motion.steps=40", "stages.identity.steps=20", "stages.joint.steps=4"]
@@ -113,7 +115,8 @@ def _long_training(out: Path, of: dict[str, list[str]], animation: "AnimateConfi
     from faceloom.training.demo import split, unlearned
 
     dataset, training, held_out, run = out / "dataset", out / "training", out / "held-out", out / "run"
-    _make_dataset(DEMO_MAN, out, "demo", ["face.encoder=patches", *of["curate"]], of["encode"], out, console)
+    curating = ["face.encoder=patches", *_BEST_WINDOWS, *of["curate"]]
+    _make_dataset(DEMO_MAN, out, "demo", curating, of["encode"], out, console)
     split(dataset, training, held_out, held_out_keys())
     _train(training, run, of["train"], held_out, console)
     animated = out / "animated"

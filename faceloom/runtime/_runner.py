@@ -102,6 +102,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         recycle_after: int | None = None,
         item_mib: int = 0,
         held_mib: float = math.inf,
+        close: Callable[[Any], ray.ObjectRef] | None = None,
     ) -> Engine[ItemT, ResultT]:
         """An engine whose workers are the actors that ``start`` makes. Their ``method`` returns an item's result and payload.
 
@@ -116,6 +117,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
             deadline_s=pool.deadline_s,
             recycle_after=recycle_after,
             needs=pool.needs,
+            close=close,
         )
         return Engine(
             self,

@@ -317,10 +317,10 @@ class Engine(Generic[ItemT, ResultT]):
     def _returned(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
         """Handle a call that has ended, with a result or with the loss of its worker."""
         worker = pool.busy.pop(ref)
-        job, payloads = worker.job, worker.payloads
+        job = worker.job
         assert job is not None
         try:
-            returned: Any = ray.get(ref)
+            returned = worker.returned(ref)
         except RayError as error:
             if lost_object(error):
                 # The node that held the payload is gone; neither the item nor the worker is to blame.
@@ -332,6 +332,7 @@ class Engine(Generic[ItemT, ResultT]):
             else:
                 self._died(pool, worker, error)
             return
+        payloads = worker.payloads
         results: list[ResultT] = [returned] if pool.spec.most is None else returned
         verdicts = [self._procedure.verdict(result) for result in results]
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))

@@ -25,6 +25,7 @@ logger = getLogger("faceloom.pool")
 _DOOMED = 20
 _FAILED_STARTS = 3
 _LOST_STARTS = 12
+_CLOSING_S = 5.0
 
 
 @dataclass(frozen=True)
@@ -37,22 +38,27 @@ class PoolSpec(Generic[ItemT, ResultT]):
 
     With ``most``, which only the first pool may have, an item may turn out to have several parts, up to that number. The
     first reference is then to a list of results, and the ``most`` others are to their payloads. From then on, each part is
-    processed, blamed and decided separately.
+    processed, blamed and decided separately. If there may be many, ``submit`` returns a stream instead, Ray's generator of
+    the payloads and then the list of results. ``most`` is then only what an item counts as until its parts are known.
 
     A call may take ``deadline_s`` seconds, plus those that ``allow(actor, item)`` returns. ``allow`` is called on the actor
     first, because the size of an item may be known only after opening it. A worker is replaced after ``recycle_after`` items.
     ``needs`` is what Ray reserves for a worker (CPU, GPU, ...). Messages name it if there is no room for a worker.
+    ``close(actor)`` is called before a worker without a job is stopped, so that it can remove its files.
     """
 
     name: str
     workers: int
     create: Callable[[], Any]
-    submit: Callable[[Any, ItemT, ResultT | None, ray.ObjectRef | None], Sequence[ray.ObjectRef]]
+    submit: Callable[
+        [Any, ItemT, ResultT | None, ray.ObjectRef | None], Sequence[ray.ObjectRef] | ray.ObjectRefGenerator
+    ]
     most: int | None = None
     deadline_s: float = math.inf
     allow: Callable[[Any, ItemT], ray.ObjectRef] | None = None
     recycle_after: int | None = None
     needs: Mapping[str, float] = field(default_factory=dict)
+    close: Callable[[Any], ray.ObjectRef] | None = None
 
 
 Stage = PoolSpec
@@ -91,6 +97,16 @@ class Worker(Generic[ItemT, ResultT]):
     since: float = 0.0
     until: float = math.inf
     allowance: ray.ObjectRef | None = None
+    stream: ray.ObjectRefGenerator | None = None
+
+    def returned(self, ref: ray.ObjectRef) -> Any:
+        """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
+        stream, self.stream = self.stream, None
+        result = ray.get(ref)
+        if stream is None:
+            return result
+        *self.payloads, last = stream  # an exception in the worker takes the place of the last
+        return ray.get(last)
 
 
 class Pool(Generic[ItemT, ResultT]):
@@ -148,6 +164,7 @@ class Pool(Generic[ItemT, ResultT]):
     def dismiss_idle(self) -> None:
         """Stop the idle workers. Others start if jobs come after all."""
         self.on_demand = True
+        self._close(self.idle)
         while self.idle:
             ray.kill(self.idle.pop().actor)
 
@@ -184,11 +201,13 @@ class Pool(Generic[ItemT, ResultT]):
     def release(self, worker: Worker[ItemT, ResultT], verdict: Verdict) -> None:
         """Take a worker back after its item, or replace it."""
         if verdict.suspicion is not None:
+            self._close([worker])
             self.count_failure(verdict.suspicion)
             self.replace(worker, None)
             return
         self._failures_in_row = 0
         if verdict.worn or worker.served == self.spec.recycle_after:
+            self._close([worker])
             self.recycled += 1
             cause = "it uses too much memory" if verdict.worn else f"it has processed {worker.served} clips"
             name = self.spec.name
@@ -203,6 +222,7 @@ class Pool(Generic[ItemT, ResultT]):
         if self.size < self.target:
             self.idle.append(worker)
         else:
+            self._close([worker])
             ray.kill(worker.actor)
 
     def count_failure(self, suspicion: str) -> None:
@@ -254,13 +274,20 @@ class Pool(Generic[ItemT, ResultT]):
             if worker.job is not None:
                 self.queue.appendleft(worker.job)
         while self.size > self.target and self.idle:
+            self._close(self.idle[-1:])
             ray.kill(self.idle.pop().actor)
 
     def stop(self) -> None:
         """Kill all workers."""
         everyone = [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
+        self._close(self.idle)
         for worker in everyone:
             ray.kill(worker.actor)
+
+    def _close(self, workers: list[Worker[ItemT, ResultT]]) -> None:
+        if self.spec.close is not None and workers:
+            closing = [self.spec.close(worker.actor) for worker in workers]
+            ray.wait(closing, num_returns=len(closing), timeout=_CLOSING_S)
 
     def _grow(self) -> None:
         while self.size < self.target and (not self.on_demand or len(self.queue) > len(self.idle) + len(self.starting)):
@@ -276,7 +303,11 @@ class Pool(Generic[ItemT, ResultT]):
         worker.until = worker.since + spec.deadline_s
         worker.served += 1
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
-        result, *worker.payloads = spec.submit(worker.actor, job.case.item, job.result, job.payload)
+        called = spec.submit(worker.actor, job.case.item, job.result, job.payload)
+        if isinstance(called, ray.ObjectRefGenerator):
+            result, worker.stream = called.completed(), called
+        else:
+            result, *worker.payloads = called
         self.busy[result] = worker
 
 

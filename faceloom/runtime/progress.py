@@ -5,6 +5,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from typing import NotRequired
 
 from pydantic import TypeAdapter, ValidationError
 from rich.console import Console, Group
@@ -90,11 +91,14 @@ class Progress:
     blocks_committed: int = 0
     """Blocks committed by this run."""
     pace: Pace = field(default_factory=Pace)
+    _footage_s: float = 0.0
+    """The seconds of footage in all clips, if they are known."""
+    _decided_s: float = 0.0
 
     def state(self) -> "State":
         """Return the progress as JSON values."""
         recent, overall, oldest = self.pace.recent, self.pace.overall, self.oldest
-        return {
+        state: State = {
             "clips": self.clips,
             "decided": self.decided,
             "clips_per_s": recent,
@@ -118,6 +122,9 @@ class Progress:
             "blocks_open": self.blocks_open,
             "blocks_committed": self.blocks_committed,
         }
+        if self._footage_s:
+            state["footage_s"], state["decided_s"] = self._footage_s, self._decided_s
+        return state
 
 
 class OldestState(TypedDict):
@@ -147,6 +154,8 @@ class State(TypedDict):
     waiting: dict[str, str]
     blocks_open: int
     blocks_committed: int
+    footage_s: NotRequired[float]
+    decided_s: NotRequired[float]
 
 
 def read_state(value: object) -> State | None:
@@ -159,7 +168,7 @@ def read_state(value: object) -> State | None:
 
 def describe(state: State) -> list[str]:
     """Describe a :meth:`Progress.state` in a few lines: pace, outcomes, work, and problems if there are any."""
-    lines = [_pace(state), _outcomes(state["outcomes"]), _work(state), _trouble(state)]
+    lines = [_footage(state), _pace(state), _outcomes(state["outcomes"]), _work(state), _trouble(state)]
     lines += [f"no {pool} worker yet: {lacking}" for pool, lacking in state["waiting"].items()]
     return [line for line in lines if line]
 
@@ -205,6 +214,12 @@ def duration(seconds: float) -> str:
             rest = whole % size // small
             return f"{whole // size} {unit}" + (f" {rest} {below}" if rest else "")
     return f"{whole} s"
+
+
+def _footage(state: State) -> str:
+    if "footage_s" not in state:
+        return ""
+    return f"{state.get('decided_s', 0) / 60:,.1f} of {state['footage_s'] / 60:,.1f} min of footage"
 
 
 def _pace(state: State) -> str:

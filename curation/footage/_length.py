@@ -1,0 +1,66 @@
+"""How long a video is, from its header and its last packets, without reading the rest."""
+
+import os
+from typing import BinaryIO
+
+import av
+
+from faceloom.curation.footage.containers import _OPTIONS, DECODER_OPTIONS, _demuxed, _pictures, open_footage
+
+_END_S = (0.0, 15.0)
+"""How long before the stated end reading begins, in turn. A seek to the very end may find no packet."""
+
+
+def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None:
+    """Seconds from the start of the first frame to the end of the last; None if there is none, or the file is cut short.
+
+    A header may be wrong, so the last packets count. A file that states no duration, as browsers record them, is read to its
+    end. The header of an MP4 file is trusted if it says less than ``trusted_below_s``. Of recordings that were joined byte by
+    byte, only the last clock is seen. Raises ``av.FFmpegError``, and the errors of ``file``.
+    """
+    if isinstance(file, str) and os.path.splitext(file)[1].lower() in (".mp4", ".mov", ".m4v"):  # noqa: PTH122
+        try:
+            with open_footage(file, decode=False) as container:
+                if "mp4" in container.format.name:
+                    return _length_s(container, trusted_below_s)
+        except ValueError:  # another format after all, and one without a header
+            pass
+    if isinstance(file, str):
+        container = open_footage(file)
+    else:
+        container = av.open(file, "r", options=_OPTIONS | DECODER_OPTIONS, metadata_errors="replace")
+    with container:
+        return _length_s(container, trusted_below_s)
+
+
+def _length_s(container: av.container.InputContainer, trusted_below_s: float) -> float | None:
+    stream = _pictures(container)
+    if stream is None or not stream.time_base:
+        return None
+    tick_s, start = float(stream.time_base), stream.start_time or 0
+    stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
+    if "mp4" in container.format.name and len(entries := stream.index_entries):
+        last = entries[len(entries) - 1]
+        if last.pos + last.size > container.size:
+            return None
+        if max(stated_s, (last.timestamp - start) * tick_s) < trusted_below_s:
+            return stated_s
+    for before_s in _END_S:
+        if stated_s > 0:
+            container.seek(start + round(max(0.0, stated_s - before_s) / tick_s), stream=stream)
+        if (end_s := _end_s(container, stream, start)) is not None:
+            return end_s
+    return None
+
+
+def _end_s(container: av.container.InputContainer, stream: av.VideoStream, start: int) -> float | None:
+    """When the last of the packets that follow ends. A raw stream has no times, so its frames are counted."""
+    end, frames = None, 0
+    for packet in _demuxed(container, stream):
+        if packet.size and not packet.is_discard:
+            frames += 1
+            if (tick := packet.dts if packet.pts is None else packet.pts) is not None:
+                end = max(end or start, tick + (packet.duration or 0))
+    if end is None:
+        return frames / float(stream.average_rate or stream.guessed_rate or 25) if frames else None
+    return float((end - start) * (stream.time_base or 0))
