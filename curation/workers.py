@@ -8,6 +8,7 @@ frames.
 import traceback
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
 import cv2
@@ -50,9 +51,12 @@ class FaceWork:
             torch.set_num_threads(1)  # also because the last bits of a network's output may depend on it
         self._config = config
         self._all_statistics = all_statistics
-        self._sources = _Sources(config.storage)
         bring_to_node(face_weights(config))
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config)
+
+    @cached_property
+    def _sources(self) -> _Sources:
+        return _Sources(self._config.storage)
 
     def allowance_s(self, clip: Clip) -> float:
         """Extra seconds that :meth:`decide` may take for ``clip``: the time that fetching it took, and more for a large clip.
@@ -118,9 +122,9 @@ class FaceWork:
         clip, findings = source.clip, Findings({})
         try:
             path = source.path(clock)
-            with clock.step("probe"):
-                probed = probed or self._sources.probe(path)
-                if self._config.video.piece_s:
+            if self._config.video.piece_s:
+                with clock.step("probe"):
+                    probed = probed or self._sources.probe(path)
                     _refuse_long(clip, probed)
             examine(clip, self._tools, self._config, findings, clock, self._all_statistics, probed, path)
         except Exception as error:
