@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import yaml
 
@@ -26,7 +27,7 @@ logger = getLogger(__name__)
 CARD_NAME = "README.md"
 SHARDS_CARD_NAME = ".huggingface.yaml"
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
-_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold"]
+_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
 _MOST_SOURCES = 100
 
 
@@ -136,17 +137,29 @@ def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Co
     for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
         with pq.ParquetFile(source) as file:
             table = file.read(columns=_COLUMNS)
+        table = table.append_column("saved", _saved(table))
+        table = table.drop_columns([name for name in ("clip_id", "track") if name in table.column_names])
         if "of_clip" in table.column_names:
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
         for row in table.group_by(table.column_names, use_threads=False).aggregate([([], "count_all")]).to_pylist():
             counts, rows = sources[_text(row.get("dataset")), _text(row.get("licence"))], row["count_all"]
             counts["samples"] += rows * (row["outcome"] == "kept")
-            if not row.get("further"):
+            if row["saved"]:
+                counts.update({"clips": rows, "kept": rows})
+            elif not row.get("further"):
                 counts.update({"clips": rows, row["outcome"]: rows})
                 if row.get("rule"):
                     threshold = row.get("threshold")
                     rules[_text(row["rule"]), "" if threshold is None else f"{threshold:.4g}"] += rows
     return sources, rules
+
+
+def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:
+    """Marks the own rows of clips with tracks of which a further window is kept, whatever became of the first."""
+    if "track" not in table.column_names:
+        return pa.repeat(False, len(table))
+    kept = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
+    return pc.is_in(table["clip_id"], kept["of_clip"].combine_chunks())
 
 
 def _table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:

@@ -10,6 +10,7 @@ import unicodedata
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +23,8 @@ from faceloom.shards.record import SealedRecord
 from faceloom.shards.storage import file_names, make_folder, read_bytes, write_atomic
 
 RECEIPTS_FOLDER = "takedowns"
-COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "licence")
-"""What a clip is recognised by: columns of the ledger and, but for ``of_clip``, of the manifest."""
+COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track")
+"""What a clip is recognised by: columns of the ledger and, but for ``of_clip`` and ``track``, of the manifest."""
 
 
 class Receipt(SealedRecord):
@@ -48,7 +49,11 @@ class Receipt(SealedRecord):
 
 @lru_cache(maxsize=2**16)
 def key_of(kind: str, name: str) -> str:
-    """The key of a ``source``, ``person``, ``licence``, ``clip`` or ``file``. The first two are named ``DATASET/NAME``."""
+    """The key of a ``source``, ``person``, ``licence``, ``clip``, ``track`` or ``file``, or of a source that is ``closed``.
+
+    Sources and persons are named ``DATASET/NAME``. A closed source keeps its samples, but gives no new ones: a face was taken
+    down from it that nothing would recognise in another window.
+    """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
 
@@ -67,7 +72,10 @@ class KeptOut:
         return bool(self.keys)
 
     def has(self, clip: Mapping[str, Any]) -> bool:
-        """Whether this clip must stay out. ``clip`` has those of :data:`COLUMNS` that are known."""
+        """Whether this clip must stay out. ``clip`` has those of :data:`COLUMNS` that are known.
+
+        A clip with a ``path`` and no ``outcome`` is still to be decided, so it also stays out if its source is closed.
+        """
         return any(key_of(kind, name) in self.keys for kind, name in _names(clip))
 
     def has_file(self, path: str, corpora: Iterable[str]) -> bool:
@@ -102,9 +110,13 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         if clip.get(column):
             yield "clip", clip[column]
     # A file with the same bytes is the same source.
-    for column, kind in (("source_key", "source"), ("duplicate_of", "source"), ("person_id", "person")):
-        if clip.get(column):
-            yield kind, f"{clip.get('dataset')}/{clip[column]}"
+    sources = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
+    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), ("person_id", "may_show"))):
+        for kind, column in product(kinds, columns):
+            if clip.get(column):
+                yield kind, f"{clip.get('dataset')}/{clip[column]}"
+    if clip.get("track"):
+        yield "track", clip["track"]
     if clip.get("licence"):
         yield "licence", clip["licence"]
 

@@ -2,6 +2,8 @@
 
 What is found is kept beside the ledger of each dataset, in ``relations.parquet``: its columns join those of the ledger where
 clips are asked for or chosen. So neither the dataset nor what was made of it changes.
+
+Where a clip of the manifest has tracks, each counts as a clip here: they may be different people.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,6 +21,7 @@ from scipy.sparse.csgraph import connected_components
 
 from faceloom.errors import UserError
 from faceloom.shards._leases import writing
+from faceloom.shards._tracks import track_of
 from faceloom.shards.copies import Link, find_links
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.people import find_people
@@ -42,10 +45,12 @@ _COPY = 0.5
 _ASKED: Mapping[str, pa.DataType] = {
     "clip_id": pa.string(),
     "of_clip": pa.string(),
+    "track": pa.string(),
     "outcome": pa.string(),
     "dataset": pa.string(),
     "source_key": pa.string(),
     "person_id": pa.string(),
+    "may_show": pa.string(),
     "face_height_px": pa.float64(),
     "sharpness": pa.float64(),
 }
@@ -70,7 +75,7 @@ def relate(roots: Sequence[Path], min_similarity: float = MIN_SIMILARITY) -> Rel
     """Find the copies and the people among the kept clips of the datasets ``roots``, and write it to each of them.
 
     Among copies, the best clip is that with the largest face, in steps of half an octave, then with the most samples, then
-    with the sharpest face. Clips may show one person if they are copies, have one ``person_id`` or one source, or if their
+    with the sharpest face. Clips may show one person if they are copies, have one name or one source, or if their
     faces have a similarity of at least ``min_similarity``.
 
     Raises :class:`UserError` if a dataset is missing, incomplete or damaged, given twice, or in use by a takedown.
@@ -146,8 +151,8 @@ def find_relations(root: Path) -> pa.Table | None:
 
 
 def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
-    """Rows of a ledger with the columns ``copy_of`` and ``person_group``. A further window has those of its clip."""
-    at = pc.index_in(clip_of(rows), relations["clip_id"].combine_chunks())
+    """Rows of a ledger with the columns ``copy_of`` and ``person_group``. A window has those of its track or clip."""
+    at = pc.index_in(track_of(rows), relations["clip_id"].combine_chunks())
     for name in COLUMNS:
         rows = rows.append_column(name, relations[name].combine_chunks().take(at))
     return rows
@@ -163,8 +168,9 @@ def clip_of(rows: pa.Table) -> pa.Array:
 def kept_clips(root: Path) -> pa.Table:
     """The clips that have samples, with ``clip_id``, ``source``, ``person``, ``samples``, ``face_px`` and ``sharpness``.
 
-    ``source`` and ``person`` begin with the name of their dataset, because they are unique only there. Raises
-    :class:`UserError` if a fragment of the ledger cannot be read.
+    Each track counts as a clip. ``person`` is its ``person_id`` or else ``may_show``, which also has a column. Sources and
+    people begin with the name of their dataset, because they are unique only there. Raises :class:`UserError` if a fragment
+    of the ledger cannot be read.
     """
     import duckdb  # slow to import
 
@@ -183,9 +189,10 @@ def kept_clips(root: Path) -> pa.Table:
     with duckdb.connect() as connection:
         connection.register("ledger", ledger)
         return connection.sql(
-            "SELECT coalesce(of_clip, clip_id) AS clip_id, any_value(dataset || '/' || source_key) AS source, "
-            "any_value(dataset || '/' || nullif(person_id, '')) AS person, count(*) AS samples, "
-            "max(face_height_px) AS face_px, max(sharpness) AS sharpness "
+            "SELECT coalesce(track, of_clip, clip_id) AS clip_id, any_value(dataset || '/' || source_key) AS source, "
+            "any_value(dataset || '/' || coalesce(nullif(person_id, ''), may_show)) AS person, count(*) AS samples, "
+            "max(face_height_px) AS face_px, max(sharpness) AS sharpness, "
+            "any_value(dataset || '/' || may_show) AS may_show "
             "FROM ledger WHERE outcome = 'kept' GROUP BY 1 ORDER BY 1"
         ).to_arrow_table()
 
@@ -233,10 +240,10 @@ def _groups(
     edges = [np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
     nodes = len(clips)
     # Each source, name and face is a node that its clips are connected to.
-    for column in ("source", "person"):
-        codes = pc.dictionary_encode(clips[column]).combine_chunks()
+    for columns in (("source",), ("person", "may_show")):
+        codes = pc.dictionary_encode(pa.concat_arrays([clips[name].combine_chunks() for name in columns]))
         named = np.flatnonzero(codes.is_valid().to_numpy(zero_copy_only=False))
-        edges.append(np.column_stack([named, codes.indices.drop_null().to_numpy() + nodes]))
+        edges.append(np.column_stack([named % max(1, len(clips)), codes.indices.drop_null().to_numpy() + nodes]))
         nodes += len(codes.dictionary)
     for numbers, person in same:
         edges.append(np.column_stack([numbers, person + nodes]))

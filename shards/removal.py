@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._measures import remove_rows
+from faceloom.shards._tracks import track_of, without_tracks
 from faceloom.shards.captions import CAPTIONS_FOLDER
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
@@ -29,7 +30,7 @@ from faceloom.shards.dataset import (
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.receipts import Receipt, key_of, write_receipt
-from faceloom.shards.relations import RELATIONS_NAME, clip_of, find_relations
+from faceloom.shards.relations import RELATIONS_NAME, find_relations
 from faceloom.shards.replacing import NEXT_FOLDER, discard_prepared, put_in_place
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.signatures import SIGNATURE_FOLDER
@@ -56,8 +57,8 @@ _TABLE = re.compile(r"part-\d+\.parquet")
 def remove_clips(root: Path, rows: pa.Table, receipt: Receipt) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
-    ``rows`` has ``clip_id``, ``of_clip``, ``source_key``, ``path`` and ``part``. No run may be at work on the dataset. Until
-    everything is prepared, nothing changes; then everything does.
+    ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
+    No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
 
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
@@ -135,8 +136,10 @@ class _Removal:
         self._root, self._next = root, root / NEXT_FOLDER
         self._rows = rows
         self._gone = rows["clip_id"].combine_chunks()
-        # Signatures and relations are stored by clip of the manifest, of which a repacked dataset may have only windows.
-        self._with_clips = pa.concat_arrays([self._gone, clip_of(rows)])
+        # Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row.
+        self._with_clips = pa.concat_arrays([self._gone, track_of(rows)])
+        self._heirs: dict[int, int] = {}
+        """By part: how many clips lose their own row, and stay."""
         self._record = DatasetRecord.load(root)
         self._in_work = self._record.in_work(root)
         """Differs from the record while clips are being added."""
@@ -198,6 +201,8 @@ class _Removal:
         gone = pc.is_in(table["clip_id"], self._gone).to_numpy()
         if not gone.any():
             return
+        if name == BASE_LAYER:
+            table, self._heirs[part] = without_tracks(table, self._gone)
         done = "kept" if name == BASE_LAYER else "encoded"
         layer = StoredLayer(self._root, name, record, done, table, np.full(len(table), part))
         run = (table.schema.metadata or {}).get(b"run", b"").decode()
@@ -217,7 +222,7 @@ class _Removal:
         done = [block for block in range(manifest.blocks) if ledger_path(self._root, block).name in names]
         left = [0] * (max(done, default=-1) + 1)
         for block in done:
-            left[block] = manifest.block_rows(block) - int(removed[block])
+            left[block] = manifest.block_rows(block) - int(removed[block]) + self._heirs.get(block, 0)
         return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(left))
 
     def _licences(self, record: DatasetRecord) -> tuple[str, ...]:

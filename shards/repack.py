@@ -22,6 +22,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._measures import MEASURES_FOLDER, read_measures, read_values, write_parts
+from faceloom.shards._tracks import track_of, without_stretches
 from faceloom.shards.captions import Caption, read_captions, write_captions
 from faceloom.shards.card import update_card
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
@@ -29,7 +30,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.plan import permutation
 from faceloom.shards.receipts import kept_out, read_receipts, write_receipt
-from faceloom.shards.relations import clip_of, read_relations, related
+from faceloom.shards.relations import read_relations, related
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.signatures import copy_signatures
 from faceloom.shards.storage import make_folder, move_folder, parquet_source
@@ -221,7 +222,7 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
     """The base and those layers that are complete. In each of them, row n is kept clip n of the dataset."""
     rows, part = _read_base_ledger(root, record)
     kept = pc.equal(rows["outcome"], "kept").to_numpy()
-    base = StoredLayer(root, BASE_LAYER, record, "kept", rows.filter(pa.array(kept)), part[kept])
+    base = StoredLayer(root, BASE_LAYER, record, "kept", without_stretches(rows.filter(pa.array(kept))), part[kept])
     found = [base]
     for layer in layers:
         if not layer.complete:
@@ -242,7 +243,8 @@ def _read_ledger(fragments: Sequence[Path], sha256: Sequence[str]) -> tuple[pa.T
         tables.append(pq.read_table(parquet_source(path)))
     if not tables:
         raise UserError("this dataset has no clips")
-    return pa.concat_tables(tables), np.repeat(np.arange(len(tables)), [len(table) for table in tables])
+    rows = pa.concat_tables(tables, promote_options="default")  # a dataset may have grown under a later version
+    return rows, np.repeat(np.arange(len(tables)), [len(table) for table in tables])
 
 
 def _select(base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
@@ -290,7 +292,7 @@ def _write(
     written_rows = np.zeros(len(base.rows), bool)
     written_rows[np.concatenate([np.empty(0, np.int64), *base_parts])] = True
     with_sample = pc.equal(base.rows["outcome"], base.done).to_numpy() & written_rows
-    copy_signatures(base.root, out, clip_of(base.rows).filter(pa.array(with_sample)))
+    copy_signatures(base.root, out, track_of(base.rows).filter(pa.array(with_sample)))
     for receipt in read_receipts(base.root):
         write_receipt(out, receipt)
     written = record.model_copy(update=write_layer(base, base_parts, record.config_fingerprint) | {"continues": ()})

@@ -1,4 +1,4 @@
-"""Finds everything in datasets that came from a source, a person or a licence, and removes it.
+"""Finds everything in datasets that came from a source, a person, a track or a licence, and removes it.
 
 Only the shards that hold some of it are written again, and what stays in them keeps its bytes. A dataset changes all at once,
 see :mod:`faceloom.shards.replacing`. Its receipt (:mod:`faceloom.shards.receipts`) keeps what was removed out of it.
@@ -24,6 +24,7 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._leases import taking_down
+from faceloom.shards._tracks import track_of
 from faceloom.shards.card import update_card
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, file_key, key_of, read_receipts, write_receipt
@@ -39,6 +40,7 @@ _COLUMNS = {
     name: pa.string()
     for name in (
         *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
+        *("may_show", "track"),
     )
 }
 
@@ -48,20 +50,23 @@ class Request:
     """What is to be taken down. Sources and persons may be named with their dataset before them: ``DATASET/NAME``.
 
     ``same_person`` are clips, by id or source, of people who are to be removed wherever ``faceloom copies`` found them.
+    ``tracks`` are samples, by id, that go with all samples of the same person in the same shot.
     """
 
     sources: tuple[str, ...] = ()
     persons: tuple[str, ...] = ()
     licences: tuple[str, ...] = ()
     same_person: tuple[str, ...] = ()
+    tracks: tuple[str, ...] = ()
 
     def __bool__(self) -> bool:
-        return any((self.sources, self.persons, self.licences, self.same_person))
+        return any((self.sources, self.persons, self.licences, self.same_person, self.tracks))
 
     @property
     def digest(self) -> str:
         """A hash by which the same request is recognised."""
         asked = [sorted(names) for names in (self.sources, self.persons, self.licences, self.same_person)]
+        asked += [sorted(self.tracks)] if self.tracks else []  # receipts of released versions have hashes without them
         return hashlib.sha256(json.dumps(asked).encode()).hexdigest()
 
 
@@ -71,6 +76,8 @@ class Found:
 
     root: Path
     rows: pa.Table
+    other_tracks: int = 0
+    """How many tracks with samples stay in the sources that lose only some."""
 
     @property
     def clips(self) -> int:
@@ -106,6 +113,7 @@ class Found:
             "clips": self.clips,
             "samples": self.samples,
             "shards": self.shards,
+            "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
         }
 
@@ -164,10 +172,12 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     chosen = _Choice(ledger, KeptOut(frozenset(key for receipt in done for key in receipt.keys)))
     unfinished = any(not record.in_work(root).complete for root, record in zip(roots, records, strict=True))
     missing = chosen.add_named(request)
+    missing += chosen.add_tracks(request.tracks)
     if request.same_person:
         missing += chosen.add_people(request.same_person, _relations(roots, records, strict=True))
     if missing and not done and not (unfinished and len(ledger)):
-        query = "SELECT DISTINCT dataset, source_key, person_id, licence FROM ledger"
+        of_tracks = "clip_id, track, " if request.tracks else ""
+        query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
         raise UserError(
             f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
             f'{roots[0]} "{query}"'
@@ -176,7 +186,11 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     chosen.add_copies(_relations(roots, records, strict=False))
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
-    found = tuple(Found(root, rows.filter(pc.equal(rows["root"], number))) for number, root in enumerate(roots))
+    others = chosen.other_tracks()
+    found = tuple(
+        Found(root, rows.filter(pc.field("root") == number), len(others.filter(pc.field("root") == number)))
+        for number, root in enumerate(roots)
+    )
     return Findings(request, found, chosen.keys(request) | {key for receipt in done for key in receipt.keys}, done)
 
 
@@ -189,7 +203,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     request = findings.request.digest
     # Groups that go as a whole keep their names, so that an interrupted request still finds all their clips.
     alone = (each.rows.filter(pc.field("why") != "same person") for each in findings.found)
-    gone = {clip for rows in alone for clip in clip_of(rows).to_pylist()}
+    gone = {clip for rows in alone for clip in track_of(rows).to_pylist()}
     for each in findings.found:
         rename_groups(each.root, gone)
     written = {}
@@ -235,8 +249,8 @@ class _Choice:
     def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
         self._ledger = ledger
         self.why = np.full(len(ledger), "", dtype=object)
-        if taken_before:
-            self.why[taken_before.rows(ledger)] = "taken down"
+        self._taken_before = taken_before.rows(ledger)
+        self.why[self._taken_before] = "taken down"
 
     def add_named(self, request: Request) -> list[str]:
         """Choose what the request names. Returns the names that nothing has."""
@@ -255,8 +269,22 @@ class _Choice:
                 if kind == "source":
                     rows |= self._same_bytes(rows)
                 self._add(rows, kind)
+                if kind == "person":
+                    maybe = _equal(self._ledger["may_show"], name) | _equal(_qualified(self._ledger, "may_show"), name)
+                    self._add(maybe, "may show the person")
+                    rows |= maybe
                 if not rows.any():
                     missing.append(f"the {kind} {name!r}")
+        return missing
+
+    def add_tracks(self, samples: Sequence[str]) -> list[str]:
+        """Choose the tracks of ``samples``, or their clips if they have none. Returns those samples that nothing has."""
+        missing, tracks = [], track_of(self._ledger)
+        for name in samples:
+            named = _equal(self._ledger["clip_id"], name) | _equal(self._ledger["track"], name)
+            self._add(_sharing(tracks, named), "track")
+            if not named.any():
+                missing.append(f"the sample {name!r}")
         return missing
 
     def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
@@ -266,20 +294,21 @@ class _Choice:
         for name in clips:
             named = _equal(self._ledger["clip_id"], name) | _equal(self._ledger["source_key"], name)
             of_people = groups.filter(pa.array(named)).drop_null().unique()
-            self._add(named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False), "same person")
+            rows = named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False)
+            self._add(_sharing(clip_of(self._ledger), rows), "same person")  # a track without a sample has no group
             if not len(of_people):
                 missing.append(f"a sample of the clip {name!r}")
         return missing
 
     def add_duplicates(self) -> None:
         """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
-        unnamed = pc.is_null(_qualified(self._ledger, "person_id")).to_numpy()
+        unnamed = pc.is_null(pc.coalesce(_qualified(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
         duplicate = pc.is_valid(_qualified(self._ledger, "duplicate_of")).to_numpy()
         self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
 
     def add_copies(self, relations: Sequence[pa.Table]) -> None:
         """Choose the copies of what is chosen, unless it is chosen for its licence alone."""
-        best = pc.coalesce(self._of_relations("copy_of", relations), clip_of(self._ledger))
+        best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
         chosen = best.filter(pa.array((self.why != "") & (self.why != "licence"))).unique()
         self._add(pc.is_in(best, chosen).to_numpy(zero_copy_only=False), "copy")
 
@@ -297,8 +326,27 @@ class _Choice:
         paths = self._ledger["path"].filter(pa.array(self.why != "")).unique().drop_null()
         found |= {file_key(path) for path in paths.to_pylist()}
         found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
-        clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole)).to_pylist()
+        # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
+        alone = self._single_tracks()
+        found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
+        found |= {key_of("closed", name) for name in sources.filter(pa.array(self._closed())).unique().to_pylist()}
+        clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
+
+    def other_tracks(self) -> pa.Table:
+        """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
+        stay = self._closed() & (self.why == "") & _kept(self._ledger)
+        rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
+        return rows.group_by(rows.column_names).aggregate([])
+
+    def _single_tracks(self) -> npt.NDArray[np.bool_]:
+        """The rows that go for their track, not for their clip. Those that went before have their keys already."""
+        of_track = pc.is_valid(self._ledger["track"]).to_numpy()
+        return np.asarray(of_track & (self._taken_before | (self.why == "track") | (self.why == "copy")), bool)
+
+    def _closed(self) -> npt.NDArray[np.bool_]:
+        """The rows of files that lose a face without a name."""
+        return self._same_bytes((self.why == "track") | (self._single_tracks() & ~self._taken_before))
 
     def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
         """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""
@@ -354,6 +402,11 @@ def _qualified(ledger: pa.Table, column: str) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(
         ledger["dataset"], pc.if_else(pc.equal(ledger[column], ""), None, ledger[column]), "/"
     )
+
+
+def _sharing(ids: pa.Array, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+    """The rows that have the id of one of ``rows``."""
+    return np.asarray(pc.is_in(ids, ids.filter(pa.array(rows))).to_numpy(zero_copy_only=False), bool)
 
 
 def _kept(rows: pa.Table) -> npt.NDArray[np.bool_]:

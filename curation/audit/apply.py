@@ -8,6 +8,7 @@ import copy
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
+from logging import getLogger
 from pathlib import Path
 from typing import Any
 
@@ -21,15 +22,19 @@ from faceloom.config import set_leaf
 from faceloom.curation.audit.what_if import WhatIf, what_if
 from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config
 from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards.receipts import refuse_put_back
+from faceloom.shards._tracks import with_decided_stretches
+from faceloom.shards.receipts import KeptOut, kept_out, refuse_put_back
 from faceloom.shards.repack import Repacked, open_source, rewrite
 from faceloom.shards.storage import make_folder, write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
+
+logger = getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -74,7 +79,7 @@ def apply(dataset: Path, out: Path, source: str | None = None, overrides: Sequen
             "be curated again; run `faceloom what-if` to see why"
         )
     # Written before the dataset: once the dataset exists, the work counts as done.
-    recompute = _write_recompute(ledger, result, now, out)
+    recompute = _write_recompute(ledger, result, now, out, kept_out(dataset))
     return Applied(rewrite(dataset, out, decided, _with_changes(record.config, result)), result, recompute)
 
 
@@ -117,7 +122,7 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
     for name, column in columns.items():
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))
-    return ledger
+    return with_decided_stretches(ledger)
 
 
 def _with_changes(config: Mapping[str, Any], result: WhatIf) -> dict[str, Any]:
@@ -129,9 +134,18 @@ def _with_changes(config: Mapping[str, Any], result: WhatIf) -> dict[str, Any]:
     return tree
 
 
-def _write_recompute(ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path) -> Recompute | None:
+def _write_recompute(
+    ledger: pa.Table, result: WhatIf, config: CurationConfig, out: Path, taken_down: KeptOut
+) -> Recompute | None:
     """Write manifest and settings of the clips to curate again. If there are none, write nothing and return None."""
     rows = ledger.filter(pa.array(result.recompute & _of_themselves(ledger)))
+    # The next run writes another dataset, where no receipt keeps out a track that was taken down.
+    closed = np.fromiter((stays_out(clip, taken_down) for clip in _clips(rows)), bool, len(rows))
+    if closed.any():
+        logger.warning(
+            "not listed, because a track was taken down from the source: %s", counted(int(closed.sum()), "clip")
+        )
+    rows = rows.filter(pa.array(~closed))
     if not len(rows):
         return None
     manifest, settings = (out.with_name(f"{out.name}.recompute.{kind}") for kind in ("parquet", "yaml"))

@@ -55,7 +55,7 @@ def joined(dataset: Path, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str, A
     """
     said = _parts(dataset / captions.CAPTIONS_FOLDER)
     beside = {
-        "relations": (relations.find_relations(dataset), relations.COLUMNS, "coalesce(f.of_clip, f.clip_id)"),
+        "relations": (relations.find_relations(dataset), relations.COLUMNS, "coalesce(f.track, f.of_clip, f.clip_id)"),
         "captions": (_dataset(said, captions.SCHEMA) if said else None, captions.COLUMNS, "f.clip_id"),
     }
     found = {name: table for name, (table, _, _) in beside.items() if table is not None}

@@ -298,9 +298,13 @@ def kept_clips(
 
 
 def _references(rows: list[dict[str, Any]]) -> dict[str, str]:
-    """For each sample, another one that is known to show the same person in the same source, or else itself."""
+    """For each sample, another one that is known to show the same person in the same source, or else itself.
+
+    A track comes before a name: after a cut, the only face, or the one in a box, may be somebody else's.
+    """
     groups: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
         who = ("person", row["person_id"]) if row.get("person_id") else ("clip", row.get("of_clip") or row["clip_id"])
+        who = ("track", row["track"]) if row.get("track") else who
         groups.setdefault((row["dataset"], row["source_key"], *who), []).append(row["clip_id"])
     return {sample: group[number - 1] for group in groups.values() for number, sample in enumerate(group)}

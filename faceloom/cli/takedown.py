@@ -33,7 +33,9 @@ def takedown(
     ] = None,
     persons: Annotated[
         list[str] | None,
-        typer.Option("--person", metavar="NAME", help="Remove the clips with this person_id. Repeatable."),
+        typer.Option(
+            "--person", metavar="NAME", help="Remove the clips that show, or may show, this person. Repeatable."
+        ),
     ] = None,
     licences: Annotated[
         list[str] | None,
@@ -44,7 +46,8 @@ def takedown(
         typer.Option(
             "--same-person-as",
             metavar="CLIP",
-            help="Remove all clips that may show the person of this clip (id or source key). Run `faceloom copies` first.",
+            help="Remove all clips that may show the person of this clip (id or source key), and everybody else in their "
+            "sources. Run `faceloom copies` first.",
         ),
     ] = None,
     reason: Annotated[
@@ -52,8 +55,14 @@ def takedown(
     ] = "",
     plan: PlanOnly = False,
     as_json: AsJson = False,
+    tracks: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--track", metavar="SAMPLE", help="Remove the person of this sample from its shot only. Repeatable."
+        ),
+    ] = None,
 ) -> None:
-    """Remove all clips and samples of a source, person or licence, and keep them out of later runs.
+    """Remove all clips and samples of a source, person, track or licence, and keep them out of later runs.
 
     Without any of these, remove from all DATASETs what was ever taken down from one of them. Start with --plan.
     """
@@ -62,7 +71,7 @@ def takedown(
     from faceloom.building._takedown import Beside
     from faceloom.shards.takedown import Request, find, reserved, take_down
 
-    request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person)))
+    request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
     console = text_console()
     receipts: dict[Path, str] = {}
     cleared: list[str] = []
@@ -83,6 +92,13 @@ def takedown(
                     console.print(f"  {source}", highlight=False, soft_wrap=True)
                 if len(each.sources) > _SHOWN:
                     console.print(f"  and {counted(len(each.sources) - _SHOWN, 'more source')}, which --json lists")
+                if each.other_tracks:
+                    console.print(
+                        f"  {counted(each.other_tracks, 'other track stays', 'other tracks stay')} in these sources, and may "
+                        f"show the same person; look at them: faceloom audit {each.root}",
+                        highlight=False,
+                        soft_wrap=True,
+                    )
                 for path in beside[each.root].paths:
                     console.print(f"  also covers {path}", highlight=False, soft_wrap=True)
         if not plan:

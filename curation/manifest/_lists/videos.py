@@ -127,8 +127,7 @@ def _read_size(path: Path) -> tuple[float, float] | None:
         with open_footage(str(path)) as container:
             stream = container.streams.video[0]
             frame = next(container.decode(stream))  # only a frame tells its rotation
-            aspect = float(stream.sample_aspect_ratio or 1)
-            width, height = frame.width * max(aspect, 1), frame.height / min(aspect, 1)
+            width, height = frame.width * float(stream.sample_aspect_ratio or 1), frame.height
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
     except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
         return None
