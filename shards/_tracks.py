@@ -37,7 +37,10 @@ def without_tracks(fragment: pa.Table, gone: pa.Array) -> tuple[pa.Table, int]:
             else:
                 heirs[clip], of_clip[at], stretches[at] = ids[at], None, stretches[own[clip]]
     stretches = [each and list(_blanked(each, lost)) for each in stretches]
-    return _with(_with(fragment, "of_clip", of_clip), "stretches", stretches), len(heirs)
+    windows = [0 if clip is None else at for clip, at in zip(of_clip, fragment["window"].to_pylist(), strict=True)]
+    for name, values in (("of_clip", of_clip), ("window", windows), ("stretches", stretches)):
+        fragment = _with(fragment, name, values)
+    return fragment, len(heirs)
 
 
 def _blanked(stretches: Stretches, lost: set[str]) -> Iterator[dict[str, Any]]:

@@ -134,10 +134,13 @@ def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Co
     """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Names are Markdown."""
     sources: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     rules: Counter[tuple[str, str]] = Counter()
+    seen: set[str] = set()
     for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
         with pq.ParquetFile(source) as file:
             table = file.read(columns=_COLUMNS)
-        table = table.append_column("saved", _saved(table))
+        table = table.append_column("saved", pa.repeat(False, len(table)) if record.repacked else _saved(table))
+        if record.repacked and "track" in table.column_names:
+            table = _by_first_rows(table, seen)
         table = table.drop_columns([name for name in ("clip_id", "track") if name in table.column_names])
         if "of_clip" in table.column_names:
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
@@ -160,6 +163,19 @@ def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:
         return pa.repeat(False, len(table))
     kept = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
     return pc.is_in(table["clip_id"], kept["of_clip"].combine_chunks())
+
+
+def _by_first_rows(table: pa.Table, seen: set[str]) -> pa.Table:
+    """Repacked rows, in which a clip with tracks counts in the first that is ``seen``: its own row may be left behind."""
+    rows = table.select(["clip_id", "of_clip", "track"]).to_pylist()
+    for row in rows:
+        if row["track"] is not None:
+            clip = row["of_clip"] or row["clip_id"]
+            row["of_clip"] = clip if clip in seen else None
+            seen.add(clip)
+    return table.drop_columns("of_clip").append_column(
+        "of_clip", pa.array([row["of_clip"] for row in rows], pa.string())
+    )
 
 
 def _table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:

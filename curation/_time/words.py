@@ -8,12 +8,15 @@ from faceloom.curation._stretches import LEFTOVER, LIMIT
 from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words
+from faceloom.shards._tracks import TAKEN_DOWN, TO_RECOMPUTE
 
 LABELS = {
     LEFTOVER: "too short for another sample",
     LIMIT: "over your limit on samples",
     NOT_CHOSEN: "outside the chosen windows",
     REMOVED: "sample was removed",
+    TAKEN_DOWN: "taken down",
+    TO_RECOMPUTE: "to be curated again",
     "duplicate": "copy of another file",
     "too_short": "clip too short",
     "too_few_frames": "frame rate too low",
@@ -60,6 +63,8 @@ _UNUSED = {
     LIMIT: "passes, but window.most or window.per_minute allows no more samples",
     NOT_CHOSEN: "only the best windows of this clip were taken; window.tile=true tries every second",
     REMOVED: "was kept, but its sample is no longer in this dataset",
+    TAKEN_DOWN: "this person was taken down",
+    TO_RECOMPUTE: "had a sample, and must be curated again under the new thresholds",
 }
 
 

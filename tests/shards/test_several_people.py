@@ -113,6 +113,7 @@ def test_two_lanes_that_move_alike_are_no_copies_and_keep_their_signatures_in_a_
     assert relate([root]).copies == 0
     repack(root, tmp_path / "right", 9, where="lane = 1")
     assert [table["clip_id"].to_pylist() for table in read_signatures(tmp_path / "right")] == [[call[1].track]]
+    assert "| set | unknown | 1 | 1 | 0 | 0 | 2 |" in (tmp_path / "right/README.md").read_text()
     repack(root, tmp_path / "left", 9, where="lane = 0")
     assert stretches(tmp_path / "left") == []
 
