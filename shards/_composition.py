@@ -1,12 +1,16 @@
 """What a dataset is made of: the shares of its kept time in each category."""
 
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._traits import NAMED, Category, Traits
+from faceloom.host._plural import counted
+from faceloom.shards._selection import Selection
+from faceloom.shards._traits import IN_GROUP, IN_SOURCE, NAMED, Category, Traits
 
 
 def composition(traits: Traits, top: int) -> dict[str, Any]:
@@ -27,6 +31,53 @@ def composition(traits: Traits, top: int) -> dict[str, Any]:
         "categories": categories,
         "notes": list(traits.notes),
     }
+
+
+def composition_lines(made: Mapping[str, Any]) -> Iterator[str]:
+    """The result of :func:`composition` as text, without its notes."""
+
+    def line(value: Mapping[str, Any], name: str) -> str:
+        # A name may come from a file name or a table, and must not steer the terminal.
+        shown = "".join(each if each.isprintable() else repr(each)[1:-1] for each in name)
+        return f"  {100 * value['share']:5.1f} %  {duration(value['seconds']):>10}  {shown}"
+
+    yield f"{counted(made['samples'], 'sample', grouped=True)}, {duration(made['seconds'])}"
+    if not made["samples"]:
+        return
+    for category, shares in made["categories"].items():
+        yield category
+        for value in shares["values"]:
+            unsure = 1 - value.get("named_seconds", value["seconds"]) / value["seconds"]
+            doubt = unsure and not value["name"].startswith((IN_GROUP, IN_SOURCE))
+            yield line(value, value["name"] + (f" ({100 * unsure:.0f} % uncertain)" if doubt else ""))
+        if others := shares["others"]["distinct"]:
+            yield line(shares["others"], counted(others, "other", grouped=True))
+    named = sum(value["share"] for value in made["known"] if value["name"] == NAMED)
+    tracks = counted(made["tracks"], "track", grouped=True)
+    yield f"the person is named for {100 * named:.1f} % of the time; the samples come from {tracks}, each of one person"
+
+
+def choice_lines(
+    traits: Traits, selection: Selection, allowed: npt.NDArray[np.bool_], taken: npt.NDArray[np.bool_]
+) -> tuple[str, ...]:
+    """What ``selection`` has ``taken`` of the ``allowed`` samples, and what the user should know about it."""
+    some, every = (duration(float(traits.seconds[each].sum())) for each in (taken, allowed))
+    samples = counted(int(allowed.sum()), "sample", grouped=True)
+    lines = [f"{selection}: {int(taken.sum()):,} of {samples}, {some} of {every}"]
+    if selection.take is not None and (left := allowed & ~taken).any():
+        timed = selection.take.unit == "s"
+        with_another = traits.seconds[taken].sum() + traits.seconds[left].min() if timed else taken.sum() + 1
+        if with_another <= selection.take.value:
+            lines.append(f"note: the caps allow less than --take {selection.take}")
+    if selection.take or selection.max_per_person:
+        lines += [f"note: {note}" for note in traits.notes]
+    return tuple(lines)
+
+
+def duration(seconds: float) -> str:
+    """``12.3 s``, ``4.0 min`` or ``1,200.5 h``."""
+    unit, size = ("h", 3600) if seconds >= 3600 else ("min", 60) if seconds >= 60 else ("s", 1)
+    return f"{seconds / size:,.1f} {unit}"
 
 
 def _shares(category: Category, seconds: np.ndarray, top: int, more: dict[str, np.ndarray]) -> dict[str, Any]:

@@ -97,6 +97,22 @@ def read_traits(root: Path, record: DatasetRecord) -> Traits:
     return traits_of(root, record, ledger_fragments(root, columns))
 
 
+def samples_meeting(root: Path, record: DatasetRecord, traits: Traits, where: str | None) -> npt.NDArray[np.bool_]:
+    """Which samples meet the condition, if there is one. Raises :class:`UserError` if it is not valid, or if none does."""
+    if where is None:
+        return np.ones(len(traits), bool)
+    from faceloom.shards._where import meeting  # DuckDB is slow to import
+
+    meet = np.zeros(len(traits), bool)
+    if len(traits):
+        kept = (ledger.filter(pc.equal(ledger["outcome"], "kept")) for ledger in ledger_fragments(root))
+        rows = pa.concat_tables(kept, promote_options="default")
+        meet = traits.among(rows["clip_id"].filter(pa.array(meeting(root, record, rows, where))))
+    if not meet.any():
+        raise UserError(f"no kept clip meets: {where}")
+    return meet
+
+
 def ledger_fragments(root: Path, columns: list[str] | None = None) -> Iterable[pa.Table]:
     """The fragments of the ledger, with those of ``columns`` that they have."""
     for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):

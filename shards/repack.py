@@ -21,8 +21,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._choosing import choose
+from faceloom.shards._composition import choice_lines
 from faceloom.shards._measures import MEASURES_FOLDER, read_measures, read_values, write_parts
+from faceloom.shards._selection import selection_of
 from faceloom.shards._tracks import track_of, without_stretches
+from faceloom.shards._traits import read_traits
 from faceloom.shards.captions import Caption, read_captions, write_captions
 from faceloom.shards.card import update_card
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
@@ -41,7 +45,7 @@ from faceloom.shards.stored_layer import StoredLayer, check_sha256
 class Repacked:
     """The result of a repack. ``left_out`` are the layers and measures that were left out because they are not complete.
 
-    ``held_out`` is the dataset of held-out people, if there is one.
+    ``held_out`` is the dataset of held-out people, if there is one. ``notes`` tell what caps and ``take`` have selected.
     """
 
     samples: int
@@ -49,6 +53,7 @@ class Repacked:
     layers: tuple[str, ...]
     left_out: tuple[str, ...]
     held_out: "HeldOutPeople | None" = None
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -67,6 +72,11 @@ def repack(
     shuffle: int | None = None,
     where: str | None = None,
     hold_out_people: float | None = None,
+    *,
+    max_per_person: str | None = None,
+    max_per_source: str | None = None,
+    take: str | None = None,
+    seed: int | None = None,
 ) -> Repacked:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
@@ -75,20 +85,33 @@ def repack(
     are taken. The new ledger has only their rows. The fingerprints are those of ``dataset``. The config says under
     ``repacked_from`` where the new dataset came from and how.
 
+    ``max_per_person``, ``max_per_source`` and ``take`` are amounts such as ``"10min"`` or ``"200samples"``. They choose among
+    the clips that meet ``where``, by ``seed`` and before any are held out; see ``docs/composition.md``.
+
     ``hold_out_people`` is about the share of the samples that go to a second dataset, ``OUT-held-out``. The two share no
     person, source or copy, as far as ``faceloom copies`` could tell.
 
     Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
     selected. Also if copies and people are asked for, and ``faceloom copies`` has not looked for them.
     """
+    selection = selection_of(max_per_person, max_per_source, take, seed)
     record, layers = open_source(dataset, out)
     held_out = None
-    origin = {"base": record.checksum, "samples_per_shard": samples_per_shard, "shuffle": shuffle, "where": where}
+    notes: tuple[str, ...] = ()
+    origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
+    origin |= {"shuffle": shuffle, "where": where}
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
     with ExitStack() as building:
         unfinished = {out: building.enter_context(_built(dataset, out))}
         loaded = _load_ledgers(dataset, record, layers)
         order = _select(loaded[0], where)
+        if selection is not None:
+            origin["selection"] = selection.model_dump(mode="json")
+            traits, ids = read_traits(dataset, record), loaded[0].rows["clip_id"].take(pa.array(order))
+            allowed = traits.among(ids)
+            taken = choose(traits, selection, allowed)
+            order = order[pc.is_in(ids, traits.clip_id.filter(taken)).to_numpy()]
+            notes = choice_lines(traits, selection, allowed, taken)
         chosen = {out: order}
         if hold_out_people is not None:
             beside = out.with_name(f"{out.name}-held-out")
@@ -113,7 +136,8 @@ def repack(
             }
             _write(unfinished[path], record.model_copy(update=update), [(layer, parts) for layer in loaded])
     samples = len(chosen[out])
-    return replace(_repacked(samples, -(-samples // samples_per_shard), loaded, layers), held_out=held_out)
+    made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
+    return replace(made, held_out=held_out, notes=notes)
 
 
 def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDArray[np.bool_], int]:

@@ -34,6 +34,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         f"{plan.out}: {exported} of {frames} frames at {fps} per second, {counts['left out']} left out, "
         f"{counts['failed']} failed"
     )
+    yield from (f"  {note}" for note in plan.notes)
     if sizes:
         yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
     for reason, clips in islice(reasons.most_common(), 10):

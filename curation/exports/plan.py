@@ -13,6 +13,7 @@ from pydantic import Field
 
 from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import recorded_config
+from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
@@ -27,6 +28,7 @@ from faceloom.curation.measure._framing import ExportConfig
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.receipts import COLUMNS, kept_out, told_of
@@ -58,6 +60,8 @@ class ExportRecord(SealedRecord):
     """Sizes and framing, unless clips have the crops of their samples."""
     skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
     """Whether clips have skeletons. Released versions wrote none."""
+    selection: Selection | None = Field(None, exclude_if=lambda selection: selection is None)
+    """Caps, ``--take`` and ``--seed``."""
 
     @property
     def target(self) -> Target:
@@ -81,8 +85,10 @@ class ExportPlan:
     done: frozenset[int]
     drivers: Drivers | None = None
     chosen: tuple[frozenset[str], ...] | None = None
-    """With a condition: the clips of each part that meet it."""
+    """With a condition or a selection: the clips of each part that are exported."""
     shapes: Shapes | None = None
+    notes: tuple[str, ...] = ()
+    """What the selection has chosen."""
 
     @property
     def target(self) -> Target:
@@ -113,13 +119,15 @@ def prepare(
     where: str | None = None,
     size: str | None = None,
     framing: str | None = None,
+    selection: Selection | None = None,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. What was taken down since an earlier run is removed.
 
     ``pairs`` is the ledger of ``faceloom pairs``, for models that learn from pairs. Raises :class:`UserError` if it is not
     given, if the dataset is unfinished, if no sample has so many ``frames``, or if ``out`` holds anything but an earlier run
     of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
-    ``size`` and ``framing`` are the options of these names.
+    ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
+    stay chosen.
     """
     target = target_of(trainer, fps)
     refuse_unpaired(trainer, target, pairs)
@@ -132,6 +140,7 @@ def prepare(
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
     record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=frames, caption=caption, fps=fps, where=where)
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
+    record = record.model_copy(update={"selection": selection})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     record = _continued(dataset, base, out, record)
@@ -140,10 +149,18 @@ def prepare(
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
     done = frozenset(part for part in range(base.manifest.blocks) if fragment_path(out, part).is_file())
-    chosen = None if where is None else _chosen(dataset, base, where, out, done)
+    chosen, choice = None, None
+    if selection is not None:
+        seconds = record.target.written(frames) / record.target.fps
+        choice = select(dataset, base, out, selection, where, seconds, done)
+        chosen = choice.parts
+    elif where is not None:
+        chosen = _chosen(dataset, base, where, out, done)
     try:
         make_folder(out)
         record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's
+        if choice is not None:
+            choice.save(out)
         for folder in record.target.folders:
             make_folder(out / folder)
     except OSError as error:
@@ -154,7 +171,8 @@ def prepare(
     samples_done = sum(samples[part] for part in done)
     parts = base.manifest.blocks
     shapes = None if crops is None else Shapes(crops, config)
-    return ExportPlan(dataset, out, record, parts, sum(samples.values()), samples_done, done, drivers, chosen, shapes)
+    total, notes = sum(samples.values()), choice.notes if choice else ()
+    return ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes)
 
 
 def _chosen(
@@ -198,6 +216,7 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
         if losses or not is_whole():
             record.model_copy(update={"complete": False}).write(out / RECORD)
             remove_losses(out, target, record.frames, parts, losses, unfinished=not is_whole())
+        forget_taken_down(dataset, out)
         record.model_copy(update={"dataset": base.checksum, "complete": is_whole()}).write(out / RECORD)
     except OSError as error:
         raise UserError(
@@ -260,6 +279,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
         )
         where = f" where {before.where}" if before.where else " without --where" if record.where else ""
+        if before.selection != record.selection:
+            where += f" with {before.selection}" if before.selection else " without caps or --take"
         raise UserError(
             f"{out} holds another export: {before.frames} frames for {before.trainer}{shape}{where}, or of another "
             "state of the dataset; choose another --out"

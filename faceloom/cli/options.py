@@ -88,3 +88,27 @@ Framing = Annotated[
         help="A close-up, the upper body, or as wide as the source. Default: wide.",
     ),
 ]
+MaxPerPerson = Annotated[
+    str | None,
+    typer.Option(
+        "--max-per-person",
+        metavar="AMOUNT",
+        help="Take at most this much of each person: 90s, 10min, 1.5h or 200samples. Unnamed people count as one per source, "
+        "or per group that `faceloom copies` has found.",
+    ),
+]
+MaxPerSource = Annotated[
+    str | None, typer.Option("--max-per-source", metavar="AMOUNT", help="Take at most this much of each source.")
+]
+Take = Annotated[
+    str | None,
+    typer.Option(
+        "--take",
+        metavar="AMOUNT",
+        help="Take this much in all, such as 20h, so that it covers people, sources, poses, expressions, framings and "
+        "languages best.",
+    ),
+]
+SelectionSeed = Annotated[
+    int | None, typer.Option("--seed", metavar="SEED", help="Seed for --take and the caps. Default: 0.")
+]

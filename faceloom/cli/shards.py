@@ -1,4 +1,4 @@
-"""``faceloom shards``: statistics of a dataset's shards, repacking, and exports for other trainers."""
+"""``faceloom shards``: statistics of a dataset's shards and samples, repacking, and exports for other trainers."""
 
 from pathlib import Path
 from typing import Annotated
@@ -7,7 +7,20 @@ import typer
 from rich.table import Table
 
 from faceloom.cli.answers import note_idle, print_json, text_console
-from faceloom.cli.options import TRAINERS, AsJson, DatasetFolder, Framing, NewDataset, Pairs, RayAddress, Size
+from faceloom.cli.options import (
+    TRAINERS,
+    AsJson,
+    DatasetFolder,
+    Framing,
+    MaxPerPerson,
+    MaxPerSource,
+    NewDataset,
+    Pairs,
+    RayAddress,
+    SelectionSeed,
+    Size,
+    Take,
+)
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import local_path, location
@@ -52,6 +65,47 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         console.print(table)
 
 
+@group.command("composition", epilog="Example: faceloom shards composition dataset --take 20h")
+def shards_composition(
+    dataset: DatasetFolder,
+    top: Annotated[int, typer.Option(min=1, metavar="N", help="List the N largest values of each category.")] = 10,
+    where: _Where = None,
+    max_per_person: MaxPerPerson = None,
+    max_per_source: MaxPerSource = None,
+    take: Take = None,
+    seed: SelectionSeed = None,
+    as_json: AsJson = False,
+) -> None:
+    """Show the shares of the kept time by person, source, head pose, expression, framing and language.
+
+    With --where, caps or --take, it shows what `shards repack` would select.
+    """
+    from faceloom.shards._choosing import choose
+    from faceloom.shards._composition import choice_lines, composition, composition_lines
+    from faceloom.shards._selection import selection_of
+    from faceloom.shards._traits import read_traits, samples_meeting
+    from faceloom.shards.dataset import DatasetRecord
+
+    selection = selection_of(max_per_person, max_per_source, take, seed)
+    record = DatasetRecord.load(dataset)
+    traits = read_traits(dataset, record)
+    shown = allowed = samples_meeting(dataset, record, traits, where)
+    told: tuple[str, ...] = ()
+    if selection is not None:
+        shown = choose(traits, selection, allowed)
+        told = choice_lines(traits, selection, allowed, shown)
+    made = composition(traits.take(shown), top)
+    if not record.complete:
+        made["notes"].append("the dataset is unfinished; these are the samples so far")
+    if as_json:
+        print_json(made)
+        return
+    console = text_console()
+    notes = dict.fromkeys([*told[1:], *(f"note: {note}" for note in made["notes"])])
+    for line in (*told[:1], *composition_lines(made), *notes):
+        console.print(line, highlight=False, markup=False, emoji=False, soft_wrap=True)
+
+
 @group.command(
     "repack", epilog="Example: faceloom shards repack dataset --out frontal --shuffle 0 --where 'yaw_range_deg < 30'"
 )
@@ -76,16 +130,33 @@ def shards_repack(
             "copy. Run `faceloom copies` first.",
         ),
     ] = None,
+    max_per_person: MaxPerPerson = None,
+    max_per_source: MaxPerSource = None,
+    take: Take = None,
+    seed: SelectionSeed = None,
 ) -> None:
     """Copy a dataset with its complete layers into shards of equal size, checking every byte."""
     from faceloom.shards.repack import repack
 
-    made = repack(dataset, out, samples_per_shard, shuffle, where, hold_out_people)
+    made = repack(
+        dataset,
+        out,
+        samples_per_shard,
+        shuffle,
+        where,
+        hold_out_people,
+        max_per_person=max_per_person,
+        max_per_source=max_per_source,
+        take=take,
+        seed=seed,
+    )
     for name in made.left_out:
         typer.echo(f"left out: layer {name}, which is not complete", err=True)
     typer.echo(
         f"{out}: {counted(made.samples, 'sample')} in {counted(made.shards, 'shard')}; layers: {', '.join(made.layers)}"
     )
+    for note in made.notes:
+        typer.echo(f"  {note}")
     if made.held_out is not None:
         typer.echo(
             f"{made.held_out.path}: {counted(made.held_out.samples, 'sample')} "
@@ -140,6 +211,10 @@ def shards_export(
     where: _Where = None,
     size: Size = None,
     framing: Framing = None,
+    max_per_person: MaxPerPerson = None,
+    max_per_source: MaxPerSource = None,
+    take: Take = None,
+    seed: SelectionSeed = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -147,7 +222,8 @@ def shards_export(
     """
     if check:
         idle = {"--out": out, "--caption": caption, "--pairs": pairs, "--address": address, "--where": where}
-        idle |= {"--size": size, "--framing": framing}
+        idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed}
+        idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
         given = [name for name, value in idle.items() if value is not None]
         if given:
             raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
@@ -163,14 +239,26 @@ def shards_export(
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
+    from faceloom.shards._selection import selection_of
 
+    selection = selection_of(max_per_person, max_per_source, take, seed)
     note_idle({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
     if trainer in TARGETS and not TARGETS[trainer].paired:
         paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     plan = prepare(
-        dataset, out, trainer, frames, CAPTION if caption is None else caption, fps, pairs, where, size, framing
+        dataset,
+        out,
+        trainer,
+        frames,
+        CAPTION if caption is None else caption,
+        fps,
+        pairs,
+        where,
+        size,
+        framing,
+        selection,
     )
     if not plan.finished:
         resources = connect(address)

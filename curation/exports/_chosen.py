@@ -1,0 +1,97 @@
+"""The clips that caps and ``--take`` have chosen for an export.
+
+They are stored in ``chosen.parquet`` before the first is cut, because the same options choose others once footage is added or
+taken down, or copies are found. What was chosen stays. Only parts that are new to the export can add to it.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.curation.exports.outcomes import read_fragment
+from faceloom.curation.ledger import read_fragments
+from faceloom.errors import UserError
+from faceloom.shards._choosing import choose
+from faceloom.shards._composition import choice_lines
+from faceloom.shards._selection import Selection
+from faceloom.shards._traits import ledger_fragments, read_traits, samples_meeting
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.receipts import COLUMNS, kept_out
+from faceloom.shards.storage import write_table
+
+_NAME = "chosen.parquet"
+
+
+@dataclass(frozen=True)
+class Choice:
+    """The chosen clips of each part of the dataset, and lines that tell of them."""
+
+    parts: tuple[frozenset[str], ...]
+    notes: tuple[str, ...]
+
+    def save(self, out: Path) -> None:
+        """Write the choice into the export, whole or not at all."""
+        ids = pa.array([clip for part in self.parts for clip in sorted(part)], pa.string())
+        write_table(out / _NAME, pa.table({"clip_id": ids}, metadata={"parts": str(len(self.parts))}))
+
+
+def select(
+    dataset: Path,
+    base: DatasetRecord,
+    out: Path,
+    selection: Selection,
+    where: str | None,
+    seconds: float,
+    done: Collection[int],
+) -> Choice:
+    """The clips for the export ``out``, each of which lasts so many ``seconds``. The parts ``done`` are cut already.
+
+    Raises :class:`UserError` if no clip is chosen, or if those of an earlier run cannot be chosen again.
+    """
+    traits = read_traits(dataset, base)
+    traits = replace(traits, seconds=np.full(len(traits), seconds))
+    allowed = samples_meeting(dataset, base, traits, where)
+    paths = [ledger_path(dataset, part) for part in range(base.manifest.blocks)]
+    ids = [ledger["clip_id"].combine_chunks() for ledger in read_fragments(paths, ["clip_id"])]
+    stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
+    before = traits.among(stored["clip_id"])
+    if np.any(before & ~allowed):
+        raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
+    new = allowed & traits.among(pa.chunked_array(ids[decided:], pa.string()))
+    taken = choose(traits, selection, new, before) if new.any() or not decided else before
+    chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
+    parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
+    if any(set(read_fragment(out, part)["clip_id"].to_pylist()) != parts[part] for part in done):
+        raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
+    notes = choice_lines(traits, selection, allowed, taken)
+    if decided:
+        # The caps need not be why there is less: what was taken down is not replaced.
+        notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
+    return Choice(parts, notes)
+
+
+def forget_taken_down(dataset: Path, out: Path) -> None:
+    """Remove the ids of clips that were taken down from the choice of ``out``, if it has one."""
+    if (found := _read(out)) is None:
+        return
+    stored, taken_down = found[0], kept_out(dataset)
+    left = [taken_down.without(ledger)["clip_id"].combine_chunks() for ledger in ledger_fragments(dataset, [*COLUMNS])]
+    write_table(out / _NAME, stored.filter(pc.is_in(stored["clip_id"], pa.chunked_array(left, pa.string()))))
+
+
+def _read(out: Path) -> tuple[pa.Table, int] | None:
+    """The stored clips, and the number of parts that they were chosen from."""
+    path = out / _NAME
+    if not path.is_file():
+        return None
+    try:
+        table = pq.read_table(path, page_checksum_verification=True)
+        return table.select(["clip_id"]), int((table.schema.metadata or {})[b"parts"])
+    except (pa.ArrowException, OSError, KeyError, ValueError) as error:
+        reason = (str(error).splitlines() or [type(error).__name__])[0]
+        raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None
