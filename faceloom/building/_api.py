@@ -8,6 +8,7 @@ from faceloom.building._result import BuildResult
 from faceloom.building._run import Build
 from faceloom.curation.measure.base import Measure
 from faceloom.runtime._calls import calling, expanded, overrides_of
+from faceloom.shards._selection import selection_of
 from faceloom.storage.location import local_path
 
 
@@ -25,6 +26,10 @@ def build(
     pairs: str | Path | None = None,
     columns: Mapping[str, str] | None = None,
     address: str | None = None,
+    max_per_person: str | None = None,
+    max_per_source: str | None = None,
+    take: str | None = None,
+    seed: int | None = None,
     quiet: bool = False,
 ) -> BuildResult:
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
@@ -35,6 +40,9 @@ def build(
     YAML file or a packaged config, and ``settings`` override it: ``{"motion.max_yaw_deg": 35}``. ``columns`` says what the
     columns of a list mean, as ``--column`` does: ``{"cue": "start", "take_time": "label"}``. ``measures`` are filters of your
     own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.
+
+    ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
+    chosen by ``seed``.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -49,6 +57,7 @@ def build(
         frames=frames,
         size=size,
         framing=framing,
+        selection=selection_of(max_per_person, max_per_source, take, seed),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure._framing import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
+from faceloom.shards._selection import Selection
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.storage import file_names
 from faceloom.storage.location import is_remote
@@ -34,11 +35,12 @@ def _every_second() -> dict[str, Any]:
 
 @dataclass(frozen=True)
 class ExportOptions:
-    """``--frames``, ``--size`` and ``--framing`` of a build's export."""
+    """``--frames``, ``--size``, ``--framing`` and the selection of a build's export."""
 
     frames: int
     size: str | None
     framing: str | None
+    selection: Selection | None = None
 
 
 @dataclass(frozen=True)
@@ -57,6 +59,7 @@ class Request:
     measures: Sequence[str | Measure | type[Measure]] = ()
     size: str | None = None
     framing: str | None = None
+    selection: Selection | None = None
 
     @property
     def manifest(self) -> Path:
@@ -124,6 +127,11 @@ class Request:
             given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, "--pairs": self.pairs}
             if option := next((name for name, value in given.items() if value is not None), None):
                 raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
+            if self.selection is not None:
+                raise UserError(
+                    f"{next(iter(self.selection.limits))} selects the clips for another trainer; name that with --for, or "
+                    f"build without it, and then run: faceloom shards repack {self.dataset} --out NEW {self.selection}"
+                )
             return None
         target = target_of(self.target, None)
         refuse_unpaired(self.target, target, self.pairs)
@@ -148,7 +156,12 @@ class Request:
         if not same and (names := file_names(self.export)):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"
             raise UserError(f"{self.export} holds {holds}; move it away, or choose another --out")
-        return options
+        if before is not None and self.selection not in (None, before.selection):
+            had = f"with {before.selection}" if before.selection else "without caps or --take"
+            raise UserError(f"{self.export} holds an export {had}; move it away, or choose another --out")
+        if selection := before.selection if before else self.selection:
+            selection.refuse_shorter(target.written(frames) / target.fps)
+        return replace(options, selection=selection)
 
     def _crops(self, target: Target, known: ExportConfig) -> ExportConfig:
         """A build always has the model's own sizes."""

@@ -76,6 +76,7 @@ class Build:
             table = plan_table(plan, connect(request.address), sizes)
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
+            shape += f"; {options.selection}" if options.selection else ""
             table.add_row("export", Text(f"{request.export}: {options.frames} frames for {request.target}{shape}"))
         self._console.print(table)
 

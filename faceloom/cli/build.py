@@ -11,12 +11,16 @@ from faceloom.cli.options import (
     ConfigSource,
     Framing,
     ListColumns,
+    MaxPerPerson,
+    MaxPerSource,
     Measures,
     Overrides,
     Pairs,
     PlanOnly,
     RayAddress,
+    SelectionSeed,
     Size,
+    Take,
 )
 from faceloom.storage.location import location
 
@@ -52,6 +56,10 @@ def build(
     ] = None,
     size: Size = None,
     framing: Framing = None,
+    max_per_person: MaxPerPerson = None,
+    max_per_source: MaxPerSource = None,
+    take: Take = None,
+    seed: SelectionSeed = None,
     measures: Measures = None,
     pairs: Pairs = None,
     columns: ListColumns = None,
@@ -64,6 +72,7 @@ def build(
     """
     from faceloom.building._request import Request
     from faceloom.building._run import Build
+    from faceloom.shards._selection import selection_of
 
     request = Request(
         footage,
@@ -78,6 +87,7 @@ def build(
         measures or (),
         size,
         framing,
+        selection=selection_of(max_per_person, max_per_source, take, seed),
     )
     job = Build(request, text_console())
     if plan:
