@@ -24,7 +24,7 @@ class Amount(Record):
     def __str__(self) -> str:
         if self.unit == "s":
             for unit in ("h", "min"):
-                if self.value % _SECONDS[unit] == 0:
+                if self.value >= _SECONDS[unit] and self.value * 100 % _SECONDS[unit] == 0:
                     return f"{self.value / _SECONDS[unit]:.12g}{unit}"
         return f"{self.value:.12g}{self.unit}"
 
