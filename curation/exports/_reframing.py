@@ -7,7 +7,7 @@ import numpy as np
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
-from faceloom.curation.measure._company import corners
+from faceloom.curation.measure._company import corners, crop_apart
 from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame
 from faceloom.curation.measure.bars import BarFinder
 from faceloom.curation.measure.bystanders import bystanders
@@ -20,7 +20,7 @@ from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps.census import census_times
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.landmarks.landmarker import Box, Face, landmark_box
+from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -68,11 +68,18 @@ class Reframer:
         self._text = self._config.text.load("cpu") if shapes.limits_text else None
 
     def frame(
-        self, probed: Probe, shown: np.ndarray, fps: int, points: np.ndarray, times_s: np.ndarray
+        self,
+        probed: Probe,
+        shown: np.ndarray,
+        fps: int,
+        points: np.ndarray,
+        times_s: np.ndarray,
+        panel: Region | None = None,
     ) -> tuple[CropWindow, str | None]:
         """The crop of the source's frames ``shown[T]`` at ``fps``, and why it cannot be used; None if it can.
 
-        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is.
+        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is. The crop stays
+        within the person's ``panel``, if curation has found one.
         """
         config, size = self._config, (probed.width, probed.height)
         looks_s = census_times(probed.pts_s[shown], fps, config)
@@ -80,7 +87,7 @@ class Reframer:
         for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
             bars.add(frame)
             faces.append(self._finder.census(frame))
-        content = (0, 0, *size) if reader.transparent else bars.content()
+        content = panel or ((0, 0, *size) if reader.transparent else bars.content())
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
         known = [landmark_box(each, *size) for each in points]
         cast = _cast(looks_s, faces, known, times_s)
@@ -88,8 +95,11 @@ class Reframer:
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
         others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
         face_px = float(np.median(face_height_px(points, *size)))
-        subject = Subject(boxes, face_px, content, [box for heads in others.values() for box in heads])
-        crop = choose_frame(subject, self._wanted, config.crop.max_upscale, config.character.min_face_window_share)
+        subject = Subject(boxes, face_px, content, others["poster"] + others["mirror"])
+        limits = config.crop.max_upscale, config.character.min_face_window_share
+        crop = crop_apart(
+            subject, others["person"], [], lambda each: choose_frame(each, self._wanted, *limits), limits[0]
+        )
         seen = {kind: max(map(crop.part_inside, heads), default=0.0) for kind, heads in others.items()}
         if seen["person"]:
             return crop, "every crop of these sizes shows a second face"

@@ -181,7 +181,8 @@ class ClipCutter:
             landmarks = self._field(kept, "landmarks.u16.npy")[: sample["n_valid"]]
         with clock.step("frame"):
             if self._reframer is not None:
-                crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s)
+                points, panel = dequantise(landmarks), tuple(meta.get("panel_xywh", ())) or None
+                crop, unfit = self._reframer.frame(probed, shown, target.fps, points, landmarks_s, panel)
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, crop or stored_frame(meta), landmarks, landmarks_s)

@@ -107,6 +107,14 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     assert (row["width"], x + w < 230) == (128, True)
 
 
+def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
+    frames = np.concatenate([man[:, :, 10:140], man[::-1, :, :174] // 2 + 100], axis=2)
+    dataset, meta = curated(tmp_path, frames, configs.load(CurationConfig, "demo", [*CHEAP, "character.each=true"]))
+    (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="224x128,128x128")
+    x, _, w, _ = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
+    assert x + w <= 130 if meta["panel_xywh"][0] < 65 else x >= 130
+
+
 def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):
     prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224")
     with pytest.raises(UserError, match=r"another export: 5 frames for musubi \(128×224; wide\)"):
