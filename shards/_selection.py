@@ -22,6 +22,8 @@ class Amount(Record):
     unit: Literal["s", "samples"]
 
     def __str__(self) -> str:
+        if (self.value, self.unit) == (1, "samples"):
+            return "1sample"
         if self.unit == "s":
             for unit in ("h", "min"):
                 if self.value >= _SECONDS[unit] and self.value * 100 % _SECONDS[unit] == 0:

@@ -167,13 +167,13 @@ def _kept(fragments: Iterable[pa.Table], taken_down: receipts.KeptOut) -> tuple[
 def _seconds(rows: pa.Table, numbers: Mapping[str, _Floats], stretches: pa.Table, config: Mapping[str, Any]) -> _Floats:
     at = pc.index_in(rows["clip_id"], stretches["sample"].combine_chunks())
     stretch = stretches["seconds"].take(at).to_numpy()
-    # A further window has a span of its own. A repacked dataset may lack the row with its stretch.
+    # A further window has a span of its own.
     span = np.where(rows["of_clip"].is_valid().to_numpy(), numbers["t1_s"] - numbers["t0_s"], np.nan)
-    tiled = np.where(rows["track"].is_valid().to_numpy(), span, np.nan)
-    exported = np.full(len(rows), config.get("export", {}).get("seconds") or np.nan)
+    # A repack drops the stretches. Their samples still last as long as their windows.
+    exported = np.where(rows["track"].is_valid().to_numpy(), np.nan, config.get("export", {}).get("seconds", 0))
     frames = config.get("window", {}).get("frames", FRAMES) / np.nan_to_num(numbers["analysis_fps"], nan=FPS)
     seconds = np.fmin(frames, numbers["shot_run_s"])
-    for better in (span, exported, tiled, stretch):
+    for better in (span, exported, stretch):
         seconds = np.where(better > 0, better, seconds)
     return np.asarray(seconds, np.float64)
 

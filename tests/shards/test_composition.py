@@ -73,9 +73,10 @@ def test_a_sample_lasts_as_its_stretch_its_export_its_span_or_its_frames(tmp_pat
         {"of_clip": "4", "t0_s": 2.0, "t1_s": 5.0},
         {"t0_s": 0.0, "t1_s": 600.0, "analysis_fps": 14.0},
         {"analysis_fps": 12.0, "shot_run_s": 3.25},
+        {"track": "6", "t0_s": 0.0, "t1_s": 600.0, "analysis_fps": 14.0},
     ]
-    assert traits(tmp_path, rows).seconds.tolist() == [3.5, 4.5, 3.0, 3.5, 3.25]
-    assert traits(tmp_path, rows, export={"seconds": 2.0}).seconds.tolist() == [3.5, 4.5, 2.0, 2.0, 2.0]
+    assert traits(tmp_path, rows).seconds.tolist() == [3.5, 4.5, 3.0, 3.5, 3.25, 3.5]
+    assert traits(tmp_path, rows, export={"seconds": 2.0}).seconds.tolist() == [3.5, 4.5, 2.0, 2.0, 2.0, 3.5]
 
 
 def test_people_who_cannot_be_told_apart_count_as_one(tmp_path):
