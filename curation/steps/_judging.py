@@ -8,7 +8,7 @@ import numpy as np
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure._own import Ready
-from faceloom.curation.measure.view import Shot, SourceWindow
+from faceloom.curation.measure.view import Shot
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps._shots import Shots
@@ -37,7 +37,7 @@ class Judge:
         self._shots = Shots(clip, probed, config.character.max_gap)
         self._reader, self._measures, self._clock = reader, measures, clock
         self._all_statistics, self._others = all_statistics, others
-        self._views: dict[tuple[int, int], SourceWindow] = {}
+        self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
     def broken(self, window: Candidate) -> Rejected | None:
         """The first rule that ``window`` breaks, as far as it is measured."""
@@ -54,13 +54,13 @@ class Judge:
             with self._clock.step(measure.name):
                 late |= measure(view)
             view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
-        self._views[window.start, window.stop] = view
+        self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return late
 
     def noted(self, window: Candidate) -> Candidate:
         """A window that was measured, with what the measures found besides numbers."""
-        view = self._views[window.start, window.stop]
-        return replace(window, text_boxes=view.text_boxes, texts=view.texts)
+        text_boxes, texts = self._notes[window.start, window.stop]
+        return replace(window, text_boxes=text_boxes, texts=texts)
 
     def complete(self, window: Candidate) -> Candidate:
         """``window`` with all that the measures find."""

@@ -109,8 +109,10 @@ def _person(
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
     real = without(cast, aside)
     least = _least(face, looks.size, config)
+    # What is seen only once is more often a hand or a pattern than a face.
     neighbours = tuple(
-        Neighbour(track, bool(max(f.box.area for f in track.values()) >= least)) for track in real.tracks
+        Neighbour(track, len(track) > 1 and bool(max(face.box.area for face in track.values()) >= least))
+        for track in real.tracks
     )
     # A poster counts, too: someone in another panel may sit very still.
     lasting = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]

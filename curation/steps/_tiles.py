@@ -1,7 +1,7 @@
 """Fills the shots of one followed face with windows that do not overlap, and says what cost the frames between them."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -84,7 +84,7 @@ def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling) -> 
                 yield window
                 at = window.stop
                 continue
-            tried, step = Loss(broken, window.statistics, window), _MEASURED_STEP
+            tried, step = _loss(judge, broken, window), _MEASURED_STEP
         tiling.losses[at : at + length] = [tried] * length
         at = min(at + step, stop - length) if at + length < stop else stop
 
@@ -96,8 +96,14 @@ def _cheaply(judge: Judge, shot: Span, span: Span) -> Candidate | Loss:
         return Loss(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
     for window in _candidates(clip, shot, [span], config):
         broken = judge.broken(window)
-        return window if broken is None else Loss(broken, window.statistics, window)
+        return window if broken is None else _loss(judge, broken, window)
     return too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+
+
+def _loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
+    """Hundreds of windows may fail, so none keeps its own copy of the landmarks."""
+    shared = judge.clip.track.record.frames(slice(window.start, window.stop))
+    return Loss(rule, window.statistics, replace(window, record=shared))
 
 
 def _in_pause(judge: Judge, shot: Span, window: Candidate, spare: int) -> Candidate:

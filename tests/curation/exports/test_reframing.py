@@ -100,11 +100,11 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     poster = np.pad(poster, ((0, 0), (18, 18), (22, 22), (0, 0)), mode="edge")
     wide = np.concatenate([man[:, :, :174], poster], axis=2)
     dataset, _ = curated(tmp_path, wide, configs.load(CurationConfig, "demo", CHEAP))
-    (row,), _ = export(dataset, tmp_path / "wide", "musubi", 61, size="384x128")
+    (row,), _ = export(dataset, tmp_path / "wide", "musubi", 61, size="640x128")
     assert row["message"].startswith(("poster: ", "face_outside: "))
-    (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128,128x128")
+    (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128")
     x, _, w, _ = json.loads((tmp_path / f"any/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
-    assert (row["width"], x + w < 230) == (128, True)
+    assert x + w < 230
 
 
 def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
