@@ -1,6 +1,7 @@
 """Sources behind URLs: fetched once, decoded here, named by their URL, gone afterwards."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -200,3 +201,22 @@ def test_a_local_source_is_read_where_it_lies(
     ((decision, _),) = stage().decide(clip)
     assert decision.outcome != Kept()
     assert "fetch" not in decision.wall_s
+
+
+def test_the_pieces_of_a_source_share_one_copy_and_one_probe(s3, stage, tmp_path, monkeypatch):
+    put(s3, video_file(tmp_path / "a.mp4").read_bytes())
+    probes = []
+
+    def examine(_clip, *given):
+        probes.append(given[-2])
+        given[2].rejected = Rejected("motion", 0.0, 1.0)
+
+    monkeypatch.setattr(workers, "examine", examine)
+    worker = stage()
+    for piece in (replace(REMOTE, t1_s=0.2), replace(REMOTE, t0_s=0.2)):
+        worker.allowance_s(piece)
+        assert worker.decide(piece)[0][0].clip == piece
+    assert fetched(s3) == 1
+    assert probes[0] is probes[1] is not None
+    worker._close()
+    assert left_in(tmp_path / "scratch") == []

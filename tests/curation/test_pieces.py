@@ -1,0 +1,182 @@
+"""Long clips as pieces, in plans whose blocks are committed by hand. The sources have no bytes, only stated lengths."""
+
+import math
+from dataclasses import replace
+from fractions import Fraction
+from itertools import pairwise
+
+import numpy as np
+import pytest
+
+from faceloom.curation import _lengths, workers
+from faceloom.curation._pieces import piece_s, pieces_of
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import Probe
+from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.preflight import _expected_samples, _prepare, large_block
+from faceloom.curation.steps import fetch
+from faceloom.curation.steps.sampling import sample
+from faceloom.runtime.progress import Progress, describe, read_state
+from faceloom.shards import takedown
+from faceloom.shards.takedown import Request, reserved
+from faceloom.shards.verify import verify
+from tests.curation.test_additions import carry_out
+
+SETTINGS = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"most": 100_000}})
+STEP_S = 15 * 49 / 12
+
+
+class Footage:
+    """Sources whose names begin with their seconds. ``read`` lists those that were asked for their length."""
+
+    def __init__(self, folder):
+        self.folder, self.out, self.read = folder, folder / "dataset", []
+
+    def clip(self, name, **more):
+        (self.folder / name).touch()
+        return Clip("test", name, str(self.folder / name), **more)
+
+    def length_s(self, path, _trusted_below_s):
+        self.read.append(name := path.rpartition("/")[2])
+        return None if name == "broken" else float(name.partition("_")[0])
+
+    def plan(self, clips, limit=None, **more):
+        write_manifest(clips, self.folder / "manifest.parquet")
+        return _prepare(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
+
+    def carry_out(self, plan, *arguments):
+        _lengths.store_lengths(plan.out, plan._pieces.lengths)
+        carry_out(plan, *arguments)
+
+
+@pytest.fixture
+def footage(tmp_path, monkeypatch):
+    made = Footage(tmp_path)
+    monkeypatch.setattr(_lengths, "length_s", made.length_s)
+    return made
+
+
+def to_do(plan):
+    return [clip for _, clips in plan.blocks() for clip in clips]
+
+
+def probed(pts_s):
+    return Probe("a.mp4", 64, 48, 0, pts_s, "h264", "yuv420p", False, True)
+
+
+@pytest.mark.parametrize("rate", [Fraction(30000, 1001), 12, Fraction(24000, 1001), 25, 60])
+@pytest.mark.parametrize("frames", [49, 64])
+def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
+    config = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"frames": frames}})
+    source = probed(1.4 + np.arange(int(1000 * rate)) / float(rate))
+    pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, piece_s(config))]
+    assert (pieces[0].t0_s, pieces[-1].t1_s) == (0, None)
+    assert all(one.t1_s == next_one.t0_s for one, next_one in pairwise(pieces))
+    *whole, last = (len(sample(source, piece, config.video).indices) for piece in pieces)
+    windows = round(60 * 12 / frames)
+    assert set(whole) <= {windows * frames, windows * frames + 1}
+    assert 0.5 <= last / whole[0] <= 1.5
+
+
+def test_a_piece_keeps_what_the_list_says_but_not_a_person_who_may_be_elsewhere():
+    clip = Clip("test", "a", "a", 10.0, 200.0, person_id="ann", licence="cc", labels='{"a":1}')
+    assert pieces_of(clip, 80, STEP_S) == [(clip, 80)]
+    first, *_, (last, _) = pieces_of(clip, 190, STEP_S)
+    assert first == (replace(clip, t1_s=10 + STEP_S, person_id=None, may_show="ann"), STEP_S)
+    assert last.t1_s == 200
+    for sure in (replace(clip, box=(0, 0, 0.5, 1)), replace(clip, single_shot=True)):
+        assert pieces_of(sure, 190, STEP_S)[0][0] == replace(sure, t1_s=10 + STEP_S)
+
+
+def test_what_is_short_broken_too_long_or_a_copy_stays_one_clip(footage):
+    whole = [
+        *(footage.clip("80"), footage.clip("broken"), footage.clip("50000")),
+        *(footage.clip("600_copy", duplicate_of="600"), footage.clip("600_span", t0_s=5.0, t1_s=20.0)),
+    ]
+    assert to_do(footage.plan(whole)) == whole
+    assert sorted(footage.read) == ["50000", "80", "broken"]
+
+
+def test_a_clip_past_the_longest_fails_before_a_frame_is_read(monkeypatch):
+    monkeypatch.setattr(fetch, "probe", lambda _: probed(np.arange(13 * 3600.0)))
+    worker = object.__new__(workers.FaceWork)
+    worker._config = SETTINGS
+    ((decision, _),) = worker.decide(Clip("test", "a", "a.mp4"))
+    assert decision.outcome.error == "OversizedVideoError"
+    assert "lasts 13.0 hours, but at most 12" in decision.outcome.message
+
+
+def test_overlapping_spans_have_a_piece_once(footage):
+    plan = footage.plan([footage.clip("900", t1_s=200.0), footage.clip("900", t1_s=9000.0)])
+    ids = [clip.clip_id for clip in to_do(plan)]
+    assert len(ids) == len(set(ids)) == plan.record.manifest.clips == 15 + 1
+    assert footage.read == ["900"]
+
+
+def test_blocks_have_minutes_of_pieces_or_many_short_clips(footage):
+    short = [footage.clip("900", t0_s=float(at), t1_s=at + 1.0) for at in range(640)]
+    plan = footage.plan([footage.clip("3600"), *short])
+    sizes = [len(clips) for _, clips in plan.blocks()]
+    assert set(sizes[:29]) == {2}
+    assert set(sizes[30:-1]) == {plan.config.run.block_clips} == {21}
+    assert [len(seconds) for seconds in plan._seconds().values()] == sizes
+    assert math.isclose(sum(seconds.sum() for seconds in plan._seconds().values()), 3600 + 640)
+    footage.carry_out(plan)
+    assert not [problem for problem in verify(footage.out) if "clips" in str(problem) or "rows" in str(problem)]
+    assert footage.plan([footage.clip("3600"), *short]).finished
+
+
+def test_resuming_and_adding_read_no_file_again_and_change_no_piece(footage):
+    old, new = footage.clip("400"), footage.clip("300")
+    first = footage.plan([old])
+    footage.carry_out(first, [0, 2], False)
+    resumed = footage.plan([old])
+    assert dict(resumed.blocks()) == {block: clips for block, clips in first.blocks() if block not in (0, 2)}
+    footage.carry_out(resumed)
+    grown = footage.plan([new, old])
+    assert [clip.source_key for clip in to_do(grown)] == ["300"] * 5
+    footage.carry_out(grown, [first.record.manifest.blocks], False)
+    assert to_do(footage.plan([new, old])) == to_do(grown)[2:]
+    footage.carry_out(footage.plan([new, old]))
+    assert footage.plan([new, old]).finished
+    assert footage.read == ["400", "300"]
+    assert len(read_ledger(footage.out)) == 7 + 5
+
+
+def test_a_limit_counts_clips_of_the_manifest(footage):
+    clips = [footage.clip("400"), footage.clip("300")]
+    footage.carry_out(footage.plan(clips, 1))
+    assert len(read_ledger(footage.out)) == 7
+    assert footage.plan(clips, 1).finished
+    assert len(to_do(footage.plan(clips))) == 5
+
+
+@pytest.mark.parametrize("asked", [Request(sources=("400",)), Request(persons=("ann",))])
+@pytest.mark.parametrize("blocks", [[0], range(99)])
+def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, blocks):
+    clips = [footage.clip("400", person_id="ann"), footage.clip("300")]
+    footage.carry_out(footage.plan(clips), blocks, len(blocks) > 1)
+    with reserved([footage.out]):
+        takedown.take_down(takedown.find([footage.out], asked), "")
+    footage.carry_out(footage.plan([*clips, footage.clip("200")]))
+    assert read_ledger(footage.out)["source_key"].to_pylist() == ["300"] * 5 + ["200"] * 3
+
+
+def test_a_plan_that_is_only_shown_reads_few_files(footage):
+    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], most_read=2)
+    assert (len(footage.read), plan._pieces.unread) == (2, 3)
+
+
+def test_a_limit_that_does_not_bind_reserves_no_memory():
+    assert (_expected_samples(SETTINGS), large_block(SETTINGS)) == (4, None)
+    assert "video.piece_s" in large_block(CurationConfig.model_validate({"window": {"most": 100_000}}))
+
+
+def test_the_progress_has_minutes_if_they_are_known():
+    assert describe(read_state(Progress(9, _footage_s=600, _decided_s=90).state())) == ["1.5 of 10.0 min of footage"]
+    assert describe(Progress(9).state()) == []
+
+
+def test_a_record_says_nothing_of_pieces_that_are_off():
+    assert "piece_s" not in CurationConfig().model_dump()["video"]
