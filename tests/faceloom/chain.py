@@ -58,6 +58,15 @@ class Worker:
         made = [self.do(item, Result(item, part=part), None) for part in range(item.parts)]
         return [[result for result, _ in made], *(payload for _, payload in made), *[None] * (most - item.parts)]
 
+    def stream(self, item: Item) -> Iterator[Any]:
+        """The same as a stream."""
+        results = []
+        for part in range(item.parts):
+            result, payload = self.do(item, Result(item, part=part), None)
+            results.append(result)
+            yield payload
+        yield results
+
     def do(self, item: Item, result: Result | None, payload: list[str] | None) -> tuple[Result, list[str]]:
         part = result.part if result else None
         order = item.orders.get(self._stage if part is None else f"{self._stage} {part}")
@@ -163,6 +172,7 @@ def run(
     needs: Mapping[str, Mapping[str, float]] | None = None,
     sizes: Callable[[Mapping[str, float]], Sequence[int]] | None = None,
     wait_s: float = 120.0,
+    streams: bool = False,
     **options: Any,
 ) -> Progress:
     """Have the chain done by ``workers`` in each stage, or by stage.
@@ -178,6 +188,8 @@ def run(
         own: dict[str, Any] = {"needs": asked, **options}
         count = workers if isinstance(workers, int) else workers[name]
 
+        if streams and name == stages[0]:
+            return PoolSpec(name, count, create, lambda actor, item, *_: actor.stream.remote(item), most, **own)
         if most is not None and name == stages[0]:
             refs = 1 + most
             return PoolSpec(

@@ -366,3 +366,11 @@ def test_a_report_tells_what_is_in_work_and_for_how_long(chain: Chain) -> None:
 )
 def test_which_errors_are_the_machines(error: Exception, machine: bool) -> None:
     assert machine_is_at_fault(error) is machine
+
+
+def test_a_stream_may_have_more_parts_than_expected_and_break_off(chain: Chain) -> None:
+    items = [Item(name, {"work 1": order}, 3) for name, order in (("a", "die once"), ("b", "no memory once"))]
+    progress = run(chain, items, most=1, streams=True)
+    names = [f"{name}{part}" for name in "ab" for part in range(3)]
+    assert chain.block(0) == f"{[f'{name}:None' for name in names]} {[[name] for name in names]}"
+    assert progress.losses == {"work: WorkerDied": 1, "work: MemoryError": 1}
