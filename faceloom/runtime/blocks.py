@@ -13,7 +13,7 @@ ResultT = TypeVar("ResultT")
 class Case(Generic[ItemT, ResultT]):
     """One item of a block, with the results and payloads of its parts so far.
 
-    ``parts`` is None until their number is known. ``most`` is the largest number that there may be.
+    ``parts`` is None until their number is known. Meanwhile, it counts as ``most``.
     """
 
     item: ItemT

@@ -92,7 +92,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     ``blocks`` yields the number and the items of each block to do. It is read only as far as memory allows: an item counts as
     ``item_mib`` while it is undecided or its payload waits to be written, and no further block is opened while ``held_mib``
-    are reached. Each part of an item counts separately. Until the number of parts is known, the largest possible number
+    are reached. Each part of an item counts separately. Until the number of parts is known, the first pool's ``most``
     counts. ``report`` is called with ``progress`` up to twice per second. ``where`` tells users where blocks are written to.
 
     ``sizes`` returns the number of workers for each pool, given the resources of the cluster (Ray's totals). It is called
@@ -490,4 +490,5 @@ class Engine(Generic[ItemT, ResultT]):
             progress.oldest = Oldest(name, clip_id, where, now - oldest.since)
         progress.blocks_open = len(self._open) + len(self._writing)
         progress.pace.note(progress.decided, now)
+        progress._footage_pace.note(progress._decided_s, now)
         self._report(progress)

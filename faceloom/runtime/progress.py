@@ -37,11 +37,11 @@ class Pace:
     """How fast clips are decided, in clips per second. Clips that were decided before the first :meth:`note` do not count."""
 
     def __init__(self) -> None:
-        self._first: tuple[float, int] | None = None
-        self._last = (0.0, 0)
-        self._recent: deque[tuple[float, int]] = deque()
+        self._first: tuple[float, float] | None = None
+        self._last = (0.0, 0.0)
+        self._recent: deque[tuple[float, float]] = deque()
 
-    def note(self, decided: int, now: float) -> None:
+    def note(self, decided: float, now: float) -> None:
         """Record that ``decided`` clips are decided at the time ``now``, in seconds on any clock."""
         if self._first is None:
             self._first = now, decided
@@ -61,7 +61,7 @@ class Pace:
         """Clips per second over the last five minutes."""
         return self._since(self._recent[0]) if self._recent else None
 
-    def _since(self, point: tuple[float, int]) -> float | None:
+    def _since(self, point: tuple[float, float]) -> float | None:
         seconds, clips = self._last[0] - point[0], self._last[1] - point[1]
         return max(0.0, clips / seconds) if seconds > 0 else None
 
@@ -94,6 +94,7 @@ class Progress:
     _footage_s: float = 0.0
     """The seconds of footage in all clips, if they are known."""
     _decided_s: float = 0.0
+    _footage_pace: Pace = field(default_factory=Pace)
 
     def state(self) -> "State":
         """Return the progress as JSON values."""
@@ -124,6 +125,8 @@ class Progress:
         }
         if self._footage_s:
             state["footage_s"], state["decided_s"] = self._footage_s, self._decided_s
+            if pace := self._footage_pace.recent:  # a piece takes longer than a short clip
+                state["left_s"] = max(0.0, round(self._footage_s - self._decided_s, 3)) / pace
         return state
 
 

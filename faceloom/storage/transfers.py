@@ -40,7 +40,7 @@ class StorageConfig(Section):
     scratch: str | None = None
     """Folder for copies of remote files, on a disk of the node. By default the system's (``TMPDIR``)."""
     source_mib: int = Field(4096, ge=1)
-    """Size in MiB of the largest remote source that is copied to the scratch folder. Each face worker has one at a time."""
+    """Size in MiB of the largest remote source that is copied to the scratch folder. Each worker has one at a time."""
 
 
 class Attempts:

@@ -21,7 +21,7 @@ from faceloom.runtime.progress import Progress, describe, read_state
 from faceloom.shards import takedown
 from faceloom.shards.takedown import Request, reserved
 from faceloom.shards.verify import verify
-from tests.curation.test_additions import carry_out
+from tests.curation.test_additions import carry_out, whole
 
 SETTINGS = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"most": 100_000}})
 STEP_S = 15 * 49 / 12
@@ -73,10 +73,10 @@ def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
     pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, piece_s(config))]
     assert (pieces[0].t0_s, pieces[-1].t1_s) == (0, None)
     assert all(one.t1_s == next_one.t0_s for one, next_one in pairwise(pieces))
-    *whole, last = (len(sample(source, piece, config.video).indices) for piece in pieces)
+    *full, last = (len(sample(source, piece, config.video).indices) for piece in pieces)
     windows = round(60 * 12 / frames)
-    assert set(whole) <= {windows * frames, windows * frames + 1}
-    assert 0.5 <= last / whole[0] <= 1.5
+    assert set(full) <= {windows * frames, windows * frames + 1}
+    assert 0.5 <= last / full[0] <= 1.5
 
 
 def test_a_piece_keeps_what_the_list_says_but_not_a_person_who_may_be_elsewhere():
@@ -90,11 +90,11 @@ def test_a_piece_keeps_what_the_list_says_but_not_a_person_who_may_be_elsewhere(
 
 
 def test_what_is_short_broken_too_long_or_a_copy_stays_one_clip(footage):
-    whole = [
+    uncut = [
         *(footage.clip("80"), footage.clip("broken"), footage.clip("50000")),
         *(footage.clip("600_copy", duplicate_of="600"), footage.clip("600_span", t0_s=5.0, t1_s=20.0)),
     ]
-    assert to_do(footage.plan(whole)) == whole
+    assert to_do(footage.plan(uncut)) == uncut
     assert sorted(footage.read) == ["50000", "80", "broken"]
 
 
@@ -122,8 +122,8 @@ def test_blocks_have_minutes_of_pieces_or_many_short_clips(footage):
     assert set(sizes[30:-1]) == {plan.config.run.block_clips} == {21}
     assert [len(seconds) for seconds in plan._seconds().values()] == sizes
     assert math.isclose(sum(seconds.sum() for seconds in plan._seconds().values()), 3600 + 640)
-    footage.carry_out(plan)
-    assert not [problem for problem in verify(footage.out) if "clips" in str(problem) or "rows" in str(problem)]
+    whole(plan)
+    assert not verify(footage.out)
     assert footage.plan([footage.clip("3600"), *short]).finished
 
 
@@ -153,10 +153,13 @@ def test_a_limit_counts_clips_of_the_manifest(footage):
 
 
 @pytest.mark.parametrize("asked", [Request(sources=("400",)), Request(persons=("ann",))])
-@pytest.mark.parametrize("blocks", [[0], range(99)])
-def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, blocks):
+@pytest.mark.parametrize("is_complete", [False, True])
+def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, is_complete):
     clips = [footage.clip("400", person_id="ann"), footage.clip("300")]
-    footage.carry_out(footage.plan(clips), blocks, len(blocks) > 1)
+    if is_complete:
+        whole(footage.plan(clips))
+    else:
+        footage.carry_out(footage.plan(clips), [0], False)
     with reserved([footage.out]):
         takedown.take_down(takedown.find([footage.out], asked), "")
     footage.carry_out(footage.plan([*clips, footage.clip("200")]))
