@@ -22,6 +22,7 @@ from faceloom.fingerprint import fingerprint
 READY = {
     "words": "faceloom.curation.measure.words:Words",
     "transcript": "faceloom.curation.measure._transcript:Transcription",
+    "speaker": "faceloom.curation.measure._speaker:Speaker",
 }
 """The measures that come with Faceloom and are off unless asked for, by name."""
 

@@ -1,0 +1,197 @@
+"""How well the measure `speaker` tells speakers from listeners, and finds people who speak at once.
+
+    python -m bench.speakers --talkers talks/*.mp4 --listeners faces/*.mp4 [--conversations FILE…] [--cache DIR]
+
+Each talker is one person who talks, in one shot. Each listener is one who does not, but may smile, nod or pull faces.
+Faces are tracked once. Their lips and audio are then mixed into dialogues of 30 s with known turns of 4 to 9 s:
+
+- `dialogue`: two people in the picture. Whoever does not speak has the lips of a listener.
+- `off screen`: the same, but only one of them is seen.
+- `mouthing`: whoever is not heard goes on moving the lips, as in their own video.
+- `offset`: a dialogue whose audio is 400 ms early.
+- `overlap`: a dialogue in which the listener joins in for 2 to 4 s of each long turn, 6 dB softer to 3 dB louder.
+
+Windows last 4 s, and begin every second. Roles are scored where one person has all the speech of a window, which lasts at
+least 1 s. An overlap counts where both people have the floor for 2 s of a window, pauses included, and is found if
+`speaker_overlap_s` is above the limit of `faceloom build`. A clean window has the person's own voice alone, and is lost if
+it breaks either limit.
+
+`--conversations` are real videos of several people, whose windows are listed. `--cache` keeps the tracked faces.
+"""
+
+import argparse
+import itertools
+import pickle
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import cv2
+import numpy as np
+
+from bench.sync import Video, read
+from faceloom.config import load
+from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
+from faceloom.curation.measure._speaker import judged
+from faceloom.curation.measure._turns import Turns
+from faceloom.curation.measure._voices import Lips
+from faceloom.curation.measure.lip_sync import LipSync
+from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.measure.view import SOUND_RATE
+from faceloom.curation.workers import FaceWork
+from faceloom.weights.models import model_path
+
+KINDS = ("dialogue", "off screen", "mouthing", "offset", "overlap")
+LENGTH_S, WINDOW_S, FPS = 30, 4, 12
+TIMES_S = np.arange(LENGTH_S * FPS) / FPS
+
+
+@dataclass(frozen=True, eq=False)
+class Mixture:
+    """Two people's ``lips`` and the ``sound``. In each frame, who has the ``floor[2, T]`` and who is ``heard[2, T]``."""
+
+    lips: list[Lips]
+    sound: np.ndarray
+    floor: np.ndarray
+    heard: np.ndarray
+
+    def read(self, start_s: float, duration_s: float) -> np.ndarray:
+        """A part of the audio, ``[1, N]``."""
+        return self.sound[None, round(start_s * SOUND_RATE) :][:, : round(duration_s * SOUND_RATE)]
+
+
+def main() -> None:
+    """Print the table."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--talkers", nargs="+", type=Path, required=True)
+    parser.add_argument("--listeners", nargs="+", type=Path, required=True)
+    parser.add_argument("--conversations", nargs="+", type=Path, default=[])
+    parser.add_argument("--cache", type=Path, help="folder for the tracked faces")
+    args = parser.parse_args()
+    cv2.setNumThreads(1)
+
+    talkers, listeners = tracked(args.talkers, args.cache), tracked(args.listeners, args.cache)
+    finder = SpeechFinder(model_path(SPEECH_FILE, "bench.speakers"))
+    print(f"{'':<12}{'windows':>8}{'judged':>8}{'right':>7}{'clean':>7}{'lost':>6}{'overlaps':>10}{'found':>7}")
+    began, length_s = time.process_time(), 0
+    for kind in KINDS:
+        counts: Counter[str] = Counter()
+        for mixture in mixtures(kind, talkers, listeners):
+            counts += score(mixture, kind != "off screen", finder)
+            length_s += 2 * LENGTH_S
+        print(row(kind, counts), flush=True)
+    print(f"{(time.process_time() - began) / length_s:.3f} CPU seconds for a second of one person")
+    for path in args.conversations:
+        print_conversation(path)
+
+
+def tracked(paths: Sequence[Path], cache: Path | None) -> list[Video]:
+    """The lips and audio of each video."""
+    if cache is None:
+        return list(read(paths))
+    cache.mkdir(parents=True, exist_ok=True)
+    files = {path.name: cache / f"{path.name}.pkl" for path in paths}
+    if new := [path for path in paths if not files[path.name].exists()]:
+        for video in read(new):
+            files[video.name].write_bytes(pickle.dumps(video))
+    return [pickle.loads(file.read_bytes()) for file in files.values() if file.exists()]  # noqa: S301 - written above
+
+
+def mixtures(kind: str, talkers: Sequence[Video], listeners: Sequence[Video]) -> Iterator[Mixture]:
+    """One for each pair of talkers. A video that is too short is repeated."""
+    random, fit = np.random.default_rng(0), LipSync.read()
+    for pair in itertools.combinations(talkers, 2):
+        floor, gains = _floor(random, overlaps=kind == "overlap")
+        lips, sound, heard = [], np.zeros(LENGTH_S * SOUND_RATE, np.float32), []
+        for video, has_floor, gain in zip(pair, floor, gains, strict=True):
+            # People in one picture share their delay. Only the montage keeps those of the videos.
+            talk = video.talk()
+            late_s = 0.0 if kind == "mouthing" else fit.delay(talk.lips, talk.sound).offset_ms / 1000
+            begin_s = random.uniform(0, len(video.sound) / SOUND_RATE)
+            shape = _looped(video, begin_s + late_s)
+            if kind != "mouthing":
+                rest = _looped(listeners[random.integers(len(listeners))], random.uniform(0, LENGTH_S))
+                rest += np.nanpercentile(video.lips, [5, 50, 5], axis=0).diagonal() - np.nanmedian(rest, axis=0)
+                shape = np.where(has_floor[:, None], shape, rest)
+            lips.append(Lips(TIMES_S + 0.4 * (kind == "offset"), shape))
+            at = (round(begin_s * SOUND_RATE) + np.arange(len(sound))) % len(video.sound)
+            loudness = gain[np.arange(len(sound)) * FPS // SOUND_RATE]
+            sound += video.sound[at] * loudness * 0.05 / video.sound.std()
+            frames = at[(TIMES_S * SOUND_RATE).astype(int)] // round(FRAME_S * SOUND_RATE)
+            heard.append(has_floor & (video.speech[frames] >= SPEECH))
+        yield Mixture(lips, sound, floor, np.array(heard))
+
+
+def _floor(random: np.random.Generator, *, overlaps: bool) -> tuple[np.ndarray, np.ndarray]:
+    """Who talks in each frame, ``[2, T]``, and how loud."""
+    gains, start_s, who = np.zeros((2, len(TIMES_S))), 0.0, int(random.integers(2))
+    while start_s < LENGTH_S:
+        turn_s = random.uniform(4, 9)
+        gains[who, (start_s <= TIMES_S) & (start_s + turn_s > TIMES_S)] = 1
+        if overlaps and turn_s > 6:
+            both_s = random.uniform(2, 4)
+            first_s = start_s + random.uniform(1, turn_s - both_s)
+            gains[1 - who, (first_s <= TIMES_S) & (first_s + both_s > TIMES_S)] = 10 ** (random.uniform(-6, 3) / 20)
+        start_s, who = start_s + turn_s, 1 - who
+    return gains > 0, gains
+
+
+def _looped(video: Video, begin_s: float) -> np.ndarray:
+    """The lips at :data:`TIMES_S`, from ``begin_s`` of the video on."""
+    at_s = (begin_s + TIMES_S) % (len(video.sound) / SOUND_RATE) + video.times_s[0]
+    nearest = np.abs(video.times_s - at_s[:, None]).argmin(axis=1)  # interpolation would hide the tracker's noise
+    return np.asarray(video.lips[nearest])
+
+
+def score(mixture: Mixture, both_seen: bool, finder: SpeechFinder) -> Counter[str]:
+    """Count the windows of both people."""
+    counts: Counter[str] = Counter()
+    for own, other in ((0, 1), (1, 0)):
+        turns = Turns(mixture.lips[own], [mixture.lips[other]] * both_seen, mixture.read, 0, LENGTH_S, finder)
+        for start_s in range(LENGTH_S - WINDOW_S + 1):
+            frames = slice(start_s * FPS, (start_s + WINDOW_S) * FPS)
+            found = judged(turns.between(start_s, start_s + WINDOW_S))
+            heard_s = mixture.heard[:, frames].sum(axis=1) / FPS
+            if mixture.floor[:, frames].all(axis=0).sum() >= 2 * FPS:
+                counts.update(overlaps=1, found=found["overlap_s"] > MOST_OVERLAP_S)
+            if heard_s.min() > 0 or heard_s.max() < 1:
+                continue
+            role = "speaking" if heard_s[own] else "listening"
+            counts.update(windows=1, judged=found["role"] is not None, right=found["role"] == role)
+            if role == "speaking":
+                columns = {LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]}
+                counts.update(clean=1, lost=other_voice(columns) is not None)
+    return counts
+
+
+def row(kind: str, counts: Counter[str]) -> str:
+    """A row of the table."""
+
+    def share(part: str, whole: str) -> str:
+        return f"{counts[part] / counts[whole]:.0%}" if counts[whole] else "-"
+
+    roles = f"{counts['windows']:8}{share('judged', 'windows'):>8}{share('right', 'judged'):>7}"
+    clean = f"{counts['clean']:7}{share('lost', 'clean'):>6}"
+    return f"{kind:<12}{roles}{clean}{counts['overlaps']:10}{share('found', 'overlaps'):>7}"
+
+
+def print_conversation(path: Path) -> None:
+    """Curate every person of a real video, and list the samples."""
+    settings = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
+    config = with_measures(load(CurationConfig, None, settings), ["speaker"])
+    print(path.name)
+    for decision, draft in FaceWork(config).decide(Clip("bench", path.name, str(path))):
+        if draft is None:
+            print(f"  no sample: {decision.outcome}")
+            continue
+        where = f"x = {draft.meta['crop_xywh'][0]:4.0f} px, from {draft.meta['pts_s'][0]:4.1f} s"
+        seconds = (f"{name} {decision.statistics.get(f'speaker_{name}_s')} s" for name in ("listening", "overlap"))
+        print(f"  {where}: {decision.texts.get('speaker_role')}; {', '.join(seconds)}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,181 @@
+"""Tells whose voice is heard at each moment, from the lips of everybody in the picture.
+
+Each person is in one of four states: the lips rest, they move without a voice, they make a second voice, or the main one.
+A hidden Markov model over all people weighs how the lips move, and how well they match the audio. So the best match wins,
+and a moment borrows evidence from its neighbours only until the turn changes.
+"""
+
+import itertools
+from collections.abc import Sequence
+from functools import cache, reduce
+from typing import NamedTuple
+
+import numpy as np
+
+from faceloom.curation.measure.lip_sync import (
+    IN_SYNC_MS,
+    MOST_STEPS,
+    STEPS_PER_S,
+    LipSync,
+    lip_features,
+    sound_features,
+)
+from faceloom.curation.measure.sync_fit import speech_in_steps
+
+_STEPS = 10
+MOMENT_S = _STEPS / STEPS_PER_S
+"""The time for which one decision is made."""
+
+_REST, _MOUTHING, _SECOND, _MAIN = range(4)
+_MOST_OTHERS = 3  # the states of all people multiply
+_GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
+
+# The match is a local correlation of lips and audio. It averages 0 for another person's voice.
+_MAIN_MATCH, _SECOND_MATCH = 1.0, 0.55
+_MATCH_VARIANCE = 0.5  # of its mean over a second
+_SLOW_STEPS, _LEAST_POWER = 45, 0.1
+_MOTION_STEPS = 25
+_TALK_CM, _MOST_CM = 0.03, 0.15  # the mean flutter of the lips that tells talk from rest, and the most that counts
+# All that follows is in nats, or nats per second.
+_MOTION, _MOST_MOTION = 4.0, (-5.0, 4.0)  # for each factor e in the flutter
+_MOUTHING_COST, _SECOND_COST, _UNSEEN_COST = 0.1, 0.1, 0.6
+_FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
+_CHANGES = np.array([[0, 0.001, 0.03, 0.03], [0.003, 0, 0.001, 0.02], [0.03, 0.001, 0, 0.03], [0.03, 0.02, 0.03, 0]])
+"""How likely a person goes from the state of a row to that of a column within a moment."""
+
+
+class Lips(NamedTuple):
+    """One person's ``shape[T, 3]`` from :func:`lip_shape` at ``times_s[T]``; NaN where the face is lost."""
+
+    times_s: np.ndarray
+    shape: np.ndarray
+
+
+class Voices(NamedTuple):
+    """What goes on in each moment, as one person sees it; bool ``[N]`` each. Where unsure, the last three are False."""
+
+    speech: np.ndarray
+    moving: np.ndarray
+    """The person's lips move as in talk."""
+    speaking: np.ndarray
+    listening: np.ndarray
+    """Another voice is heard, but not the person's. A voice off screen counts only while the person's lips rest."""
+    overlap: np.ndarray
+    """The person speaks, and so does another one in the picture."""
+
+
+def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: np.ndarray, start_s: float) -> Voices:
+    """The moments of ``sound[N]``, which is at 16 kHz and begins at ``start_s``. ``probabilities`` are those of speech."""
+    heard = _levelled(sound_features(sound) @ _fit().sound)
+    steps = len(heard)
+    speech = _moments(speech_in_steps(probabilities, steps))
+    seen = [_evidence(lips, heard, start_s) for lips in others]
+    talkative = sorted(seen, key=lambda each: -np.maximum(each[0], 0) @ speech)[:_MOST_OTHERS]
+    motion, matches = map(np.stack, zip(_evidence(own, heard, start_s), *talkative, strict=True))
+    match = matches[np.arange(len(matches)), _delays(motion, matches)]
+
+    states, likely = _posterior(motion, match, speech)
+    voiced = states >= _SECOND
+    mine, theirs = voiced[:, 0], voiced[:, 1:].any(axis=1)
+    kinds = mine, ~mine & (theirs | (states[:, 0] == _REST)), mine & theirs
+    return Voices(speech > 0.5, motion[0] > 0, *((likely @ kind > 0.5) & (speech > 0.5) for kind in kinds))
+
+
+@cache
+def _fit() -> LipSync:
+    return LipSync.read()
+
+
+def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray, np.ndarray]:
+    """For each moment, the evidence ``[N]`` that the lips move as in talk, and their match at each delay, ``[D, N]``."""
+    steps = len(heard)
+    at_s = start_s + np.arange(steps) / STEPS_PER_S
+    near = (at_s[0] - _GAP_S <= lips.times_s) & (lips.times_s <= at_s[-1] + _GAP_S)
+    near &= np.isfinite(lips.shape).all(axis=1)
+    times_s, shape = lips.times_s[near], lips.shape[near]
+    if not len(times_s):
+        rests = _moments(np.full(steps, _MOST_MOTION[0]))
+        return rests, np.zeros((2 * MOST_STEPS + 1, len(rests)))
+    known = np.searchsorted(times_s, at_s + _GAP_S) > np.searchsorted(times_s, at_s - _GAP_S)
+    # In talk the lips open and close several times a second. A running median follows a smile or a yawn, but not that.
+    gap = np.interp(at_s, times_s, shape[:, 0])
+    flutter = np.minimum(np.abs(gap - np.median(_around(gap, STEPS_PER_S // 4 + 1), axis=-1)), _MOST_CM)
+    usual = _around(flutter, _MOTION_STEPS).mean(axis=-1)
+    motion = np.where(known, np.clip(_MOTION * np.log(usual / _TALK_CM + 1e-6), *_MOST_MOTION), _MOST_MOTION[0])
+
+    r = _fit().correlations
+    moved = _levelled(lip_features(shape, times_s, start_s, steps) @ _fit().lips) * known[:, None] * (r / (1 - r**2))
+    moved = np.pad(moved, ((MOST_STEPS, MOST_STEPS), (0, 0)))
+    matches = [(moved[first : first + steps] * heard).sum(axis=1) for first in range(2 * MOST_STEPS + 1)]
+    return _moments(motion), _moments(np.stack(matches))
+
+
+def _delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
+    """Which delay of ``matches[P, D, N]`` each person has. It is the same for all, unless a person clearly has another."""
+    evidence = _for_voice(matches, _MAIN_MATCH) * (motion > 0)[:, None] * MOMENT_S
+    # Only a person's own turns tell the delay, so other stretches must not count against it.
+    support = np.maximum(_around(evidence, round(1.5 / MOMENT_S)).mean(axis=-1), 0).sum(axis=-1)
+    far = _FAR_COST * (np.abs(np.arange(-MOST_STEPS, MOST_STEPS + 1)) * 1000 / STEPS_PER_S > IN_SYNC_MS)
+    common = (support.sum(axis=0) - far).argmax()
+    return np.asarray((support - (far + _OWN_DELAY_COST) * (np.arange(len(far)) != common)).argmax(axis=1))
+
+
+def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """The joint states ``[S, P]``, and how likely each is in each moment, ``[N, S]``. ``motion`` and ``match``: ``[P, N]``."""
+    people, moments = motion.shape
+    states = np.array(list(itertools.product(range(4), repeat=people)))
+    mains, seconds = ((states == state).sum(axis=1) for state in (_MAIN, _SECOND))
+    possible = (mains == 1) | (mains + seconds == 0)
+    states, unseen = states[possible], mains[possible] == 0
+    changes = _CHANGES + np.diag(1 - _CHANGES.sum(axis=1))
+    changes = reduce(np.kron, [changes] * people)[np.ix_(possible, possible)]
+
+    talks = np.where(motion > 0, motion, motion * speech)  # in a pause, the lips of a speaker may rest too
+    each = np.stack(
+        [
+            np.zeros_like(motion),
+            talks - _MOUTHING_COST,
+            talks + _for_voice(match, _SECOND_MATCH) - _SECOND_COST,
+            talks + _for_voice(match, _MAIN_MATCH),
+        ]
+    )
+    evidence = each[states, np.arange(people)].sum(axis=1).T - _UNSEEN_COST * speech[:, None] * unseen
+    fits = np.exp((evidence - evidence.max(axis=1, keepdims=True)) * MOMENT_S)
+
+    likely = np.empty_like(fits)
+    before = np.where(states == _MOUTHING, 0.2, 1.0).prod(axis=1)
+    for moment in range(moments):
+        now = before * fits[moment]
+        likely[moment] = now / now.sum()
+        before = likely[moment] @ changes
+    after = np.ones(len(states))
+    for moment in reversed(range(moments)):
+        likely[moment] *= after
+        after = changes @ (after * fits[moment])
+        after /= after.sum()
+    return states, likely / likely.sum(axis=1, keepdims=True)
+
+
+def _for_voice(match: np.ndarray, usual: float) -> np.ndarray:
+    """The evidence that a ``match`` comes from a voice whose match is ``usual``, and not from chance."""
+    return np.asarray((match - usual / 2) * usual / _MATCH_VARIANCE)
+
+
+def _levelled(values: np.ndarray) -> np.ndarray:
+    """``values[steps, K]`` at the same level in each second, so that a soft talker counts as much as a loud one."""
+    # What lasts longer than some words belongs to the person, or to the turn.
+    values = values - _around(values.T, _SLOW_STEPS).mean(axis=-1).T
+    power = _around((values**2).mean(axis=1), STEPS_PER_S // 2).mean(axis=-1)
+    return np.asarray(np.clip(values / np.sqrt(power + _LEAST_POWER)[:, None], -2, 2))
+
+
+def _around(values: np.ndarray, reach: int) -> np.ndarray:
+    """Each entry of the last axis with ``reach`` neighbours on both sides, on a new last axis."""
+    padded = np.pad(values, [*[(0, 0)] * (values.ndim - 1), (reach, reach)], mode="symmetric")
+    return np.lib.stride_tricks.sliding_window_view(padded, 2 * reach + 1, axis=-1)
+
+
+def _moments(values: np.ndarray) -> np.ndarray:
+    """The mean of each moment, from steps on the last axis."""
+    firsts = np.arange(0, values.shape[-1], _STEPS)
+    return np.asarray(np.add.reduceat(values.astype(float), firsts, axis=-1) / np.diff([*firsts, values.shape[-1]]))
