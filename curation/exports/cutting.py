@@ -68,6 +68,8 @@ class KeptClip:
     driver: Driver | None = None
     """If the model learns from pairs: the other video of one, unless the clip's source is in none."""
     said: Transcript | None = None
+    unfit: str | None = None
+    """Why the clip is left out, if that is known before it is cut."""
 
 
 @dataclass(frozen=True)
@@ -124,6 +126,8 @@ class ClipCutter:
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
+        if kept.unfit:
+            return Cut(kept, unfit=kept.unfit), None
         clock, target = StepClock(), self._target
         source = self._sources.open(kept.clip)
         try:

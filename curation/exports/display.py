@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
+from faceloom.curation.measure._roles import LISTENS, OVERLAPS
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
 
@@ -41,6 +42,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield f"  left out: {clips} × {reason}"
     if "has black bars" in reasons:
         yield "  with --size 480p, square and upright footage is exported in its own shape"
+    if reasons.keys() & {LISTENS, OVERLAPS}:
+        yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
     yield from failure_lines(failed, "source_key")
     if failed:
         folder = fragment_path(plan.out, 0).parent

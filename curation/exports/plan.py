@@ -17,7 +17,7 @@ from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
-from faceloom.curation.exports._words import transcripts
+from faceloom.curation.exports._words import shared_audio, transcripts
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment
@@ -62,6 +62,8 @@ class ExportRecord(SealedRecord):
     """Whether clips have skeletons. Released versions wrote none."""
     selection: Selection | None = Field(None, exclude_if=lambda selection: selection is None)
     """Caps, ``--take`` and ``--seed``."""
+    other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
+    """Whether a model that trains on audio also gets listeners, and people who speak at once."""
 
     @property
     def target(self) -> Target:
@@ -105,7 +107,11 @@ class ExportPlan:
         for part in range(self.parts):
             if part not in self.done:
                 only = None if self.chosen is None else self.chosen[part]
-                yield part, kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
+                clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
+                if self.target.hears and not self.record.other_voices:
+                    reasons = shared_audio(self.dataset, part)
+                    clips = [replace(clip, unfit=reasons.get(clip.clip_id)) for clip in clips]
+                yield part, clips
 
 
 def prepare(
@@ -120,6 +126,7 @@ def prepare(
     size: str | None = None,
     framing: str | None = None,
     selection: Selection | None = None,
+    other_voices: bool = False,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. What was taken down since an earlier run is removed.
 
@@ -127,7 +134,7 @@ def prepare(
     given, if the dataset is unfinished, if no sample has so many ``frames``, or if ``out`` holds anything but an earlier run
     of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
     ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
-    stay chosen.
+    stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
     """
     target = target_of(trainer, fps)
     refuse_unpaired(trainer, target, pairs)
@@ -140,7 +147,7 @@ def prepare(
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
     record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=frames, caption=caption, fps=fps, where=where)
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
-    record = record.model_copy(update={"selection": selection})
+    record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     record = _continued(dataset, base, out, record)
@@ -281,6 +288,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         where = f" where {before.where}" if before.where else " without --where" if record.where else ""
         if before.selection != record.selection:
             where += f" with {before.selection}" if before.selection else " without caps or --take"
+        if before.other_voices != record.other_voices:
+            where += " with --other-voices" if before.other_voices else " without --other-voices"
         raise UserError(
             f"{out} holds another export: {before.frames} frames for {before.trainer}{shape}{where}, or of another "
             "state of the dataset; choose another --out"
@@ -300,6 +309,8 @@ def kept_clips(
     captions = caption_texts(dataset, part, rows)
     references = _references(rows)
     words = transcripts(dataset, part, [row["clip_id"] for row in rows])
+    for clip_id in shared_audio(dataset, part):  # a transcript that was added later has the words of somebody else
+        words.pop(clip_id, None)
     turns: Counter[tuple[str, str]] = Counter()
     try:
         index = read_index(index_path(dataset, part))

@@ -131,10 +131,11 @@ class Ready:
         return name_of(self.measure)
 
     def __call__(self, window: Window) -> dict[str, float]:
-        """The statistics of :meth:`results`. A :class:`SourceWindow` gets the texts."""
+        """The statistics of :meth:`results`. A :class:`SourceWindow` gets them too, and the texts."""
         numbers, texts = self.results(window)
         if isinstance(window, SourceWindow):
             window.texts.update(texts)
+            window._statistics.update(numbers)
         return numbers
 
     def results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:

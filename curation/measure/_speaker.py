@@ -5,9 +5,9 @@ from typing import Any
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure._roles import MEASURE, MOST_LISTENING_S
-from faceloom.curation.measure._turns import Turns, turns_around
-from faceloom.curation.measure._voices import MOMENT_S, Lips, Voices
+from faceloom.curation.measure._roles import LISTENS, MEASURE, MOST_LISTENING_S, OVERLAPS
+from faceloom.curation.measure._turns import Turns, seconds, turns_around
+from faceloom.curation.measure._voices import Lips, Voices
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.lip_sync import LipSync, lip_shape
 from faceloom.curation.measure.speech import SPEECH_FILE, SpeechFinder
@@ -35,8 +35,8 @@ class Speaker(Measure):
     }
     text_columns = {"role": "speaking, listening or silent; null if that cannot be judged"}
     limits = (
-        Limit("overlap", "overlap_s", at_most="max_overlap_s", says="two people speak at once for {}"),
-        Limit("listens", "listening_s", at_most="max_listening_s", says="the person listens to another voice for {}"),
+        Limit("overlap", "overlap_s", at_most="max_overlap_s", says=OVERLAPS + " for {}"),
+        Limit("listens", "listening_s", at_most="max_listening_s", says=LISTENS + " for {}"),
     )
     models = (SPEECH_FILE,)
 
@@ -72,7 +72,7 @@ def judged(found: Voices | None) -> dict[str, Any]:
     """The results of :class:`Speaker` for a window with these moments."""
     if found is None:
         return dict.fromkeys([*Speaker.statistics, *Speaker.text_columns])
-    speech_s, _, speaking_s, listening_s, overlap_s = (round(float(each.sum()) * MOMENT_S, 3) for each in found)
+    speech_s, _, speaking_s, listening_s, overlap_s = map(seconds, found)
     role = None
     if speech_s < _LEAST_SPEECH_S:
         role = "silent" if found.moving.mean() < 0.5 else None  # else the voice may have been muted, or not noticed

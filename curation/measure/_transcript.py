@@ -11,6 +11,7 @@ import numpy as np
 from safetensors import SafetensorError, safe_open
 
 from faceloom.curation.footage.sample_video import sound_blocks
+from faceloom.curation.measure._roles import other_voice
 from faceloom.curation.measure._transcribing import Recording, Tools
 from faceloom.curation.measure._whisper import FILES, MODEL_KEY, Whisper, languages
 from faceloom.curation.measure.base import Measure
@@ -77,11 +78,11 @@ class Transcription(Measure):
         return Tools(finder, Whisper(self._folder(), device), self.language)
 
     def __call__(self, window: Window) -> dict[str, Any]:
-        """Without audio, all is None."""
+        """All is None without audio, and if the measure ``speaker`` has found another voice."""
         start_s, length_s = window._audio_start_s(), window.length / window.fps
         clip = around = start_s, start_s + length_s
         if isinstance(window, SourceWindow):
-            recording = self._recording(window.shot)
+            recording = None if other_voice(window._statistics) else self._recording(window.shot)
             clip = start_s, start_s + (window.clip_s or length_s)
             # The longer window has a frame at both of its ends, and a rounded number of them.
             more_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)

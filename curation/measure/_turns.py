@@ -7,6 +7,7 @@ import av
 import numpy as np
 
 from faceloom.curation.footage.sample_video import read_sound
+from faceloom.curation.measure._roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation.measure._voices import MOMENT_S, Lips, Voices, voices
 from faceloom.curation.measure.lip_sync import lip_shape
 from faceloom.curation.measure.speech import SpeechFinder
@@ -50,6 +51,13 @@ class Turns:
             found.append(piece)
         return Voices(*np.concatenate(found, axis=1)[:, first % _PIECE :][:, : end - first])
 
+    def has_other_voice(self, start_s: float, stop_s: float) -> bool:
+        """Whether the measure ``speaker`` finds too much of another voice between these times."""
+        found = self.between(start_s, stop_s)
+        return found is not None and (
+            seconds(found.listening) > MOST_LISTENING_S or seconds(found.overlap) > MOST_OVERLAP_S
+        )
+
     def turn(self, start_s: float, stop_s: float, reach_s: float) -> tuple[float, float]:
         """These times, widened by up to ``reach_s`` on each side, until another voice is heard."""
 
@@ -78,13 +86,20 @@ class Turns:
         return np.stack(found)[:, first - begin :][:, :_PIECE]
 
 
+def seconds(moments: np.ndarray) -> float:
+    """How long those of the ``moments[N]`` last that are True."""
+    return round(float(moments.sum()) * MOMENT_S, 3)
+
+
 def turns_around(window: SourceWindow, finder: SpeechFinder) -> Turns:
     """The turns in the shot of ``window``. All its windows share them."""
     shot, probed = window.shot, window.shot.probed
 
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:
-            return read_sound(probed.path, start_s, duration_s, probed.joined, SOUND_RATE, 1) if probed.has_audio else None
+            return (
+                read_sound(probed.path, start_s, duration_s, probed.joined, SOUND_RATE, 1) if probed.has_audio else None
+            )
         except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
             return None
 

@@ -35,10 +35,10 @@ _MAIN_MATCH, _SECOND_MATCH = 1.0, 0.55
 _MATCH_VARIANCE = 0.5  # of its mean over a second
 _SLOW_STEPS, _LEAST_POWER = 45, 0.1
 _MOTION_STEPS = 25
-_TALK_CM, _MOST_CM = 0.03, 0.15  # the mean flutter of the lips that tells talk from rest, and the most that counts
+_TALK_CM, _MOST_CM = 0.024, 0.15  # the mean flutter of the lips that tells talk from rest, and the most that counts
 # All that follows is in nats, or nats per second.
-_MOTION, _MOST_MOTION = 4.0, (-5.0, 4.0)  # for each factor e in the flutter
-_MOUTHING_COST, _SECOND_COST, _UNSEEN_COST = 0.1, 0.1, 0.6
+_MOTION, _MOST_MOTION = 6.0, (-7.0, 7.0)  # for each factor e in the flutter
+_MOUTHING_COST, _SECOND_COST, _UNSEEN_COST = 0.1, 0.1, 1.0
 _FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
 _CHANGES = np.array([[0, 0.001, 0.03, 0.03], [0.003, 0, 0.001, 0.02], [0.03, 0.001, 0, 0.03], [0.03, 0.02, 0.03, 0]])
 """How likely a person goes from the state of a row to that of a column within a moment."""

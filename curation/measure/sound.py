@@ -13,12 +13,12 @@ from pydantic import Field, model_validator
 
 from faceloom.curation.footage.sample_video import read_sound, sound_blocks
 from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.measure._turns import lips_of, turns_around
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.lip_sync import LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.measure.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
 from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE as SOUND_RATE
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
-from faceloom.landmarks.geometry import metric_landmarks, pieces
 from faceloom.weights.models import file_sha256, model_path, user_path
 
 if TYPE_CHECKING:
@@ -60,6 +60,9 @@ class SoundConfig(Measure):
     syncnet: bool = False
     """Whether SyncNet compares lips and audio instead, from a file that you supply. ``min_sync_gain`` is then a limit for its
     confidence."""
+    own_turns: bool = Field(False, exclude_if=lambda own_turns: not own_turns)
+    """Whether the statistics cover only the person's turn, not the shot, so that the turns of a dialogue pass. A window with
+    another voice then has only ``speech_share``; the measure ``speaker`` has limits for it."""
 
     name = "sound"
     statistics = {
@@ -90,6 +93,7 @@ class SoundConfig(Measure):
         "required": ("decides whether clips without audio are judged", ("speech_share",)),
         "sync_fit": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
+        "own_turns": ("decides which part of the shot is measured", tuple(statistics)),
         "fix_sync": ("shifts the audio of samples, and decides no clip", ()),
     }
 
@@ -120,6 +124,8 @@ class SoundConfig(Measure):
             unknown["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
             return unknown
+        if self.own_turns:
+            return unknown | _turn_statistics(window, self.loaded)
         return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
 
     @model_validator(mode="before")
@@ -166,29 +172,57 @@ class SoundTools:
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
     """The statistics of the audio around the frames ``[start, stop)`` of ``shot``. Those that are unknown are missing."""
-    if SoundConfig.name not in shot.memo:
-        shot.memo[SoundConfig.name] = _hear(shot, tools)
-    heard: _Heard | None = shot.memo[SoundConfig.name]
+    heard = _heard(shot, tools)
     if heard is None:
         return {}
     return {
         "speech_share": float(heard.speech.mean()),
-        "still_lips_share": float((heard.speech & _still(shot, heard)).mean()),
-        **_sync(shot, heard, _times(shot, start, stop), tools),
+        "still_lips_share": float((heard.speech & heard.still).mean()),
+        **_sync(shot, heard, _times(shot, start, stop), _times(shot, 0, len(shot.times_s)), tools),
     }
+
+
+def _turn_statistics(window: SourceWindow, tools: SoundTools) -> dict[str, float]:
+    """The same for the person's turn around ``window``.
+
+    Only a voice over resting lips, or that of another person in the picture, ends a turn. So dubbing is judged as a whole,
+    and not by the stretches that happen to match.
+    """
+    shot, turns = window.shot, turns_around(window, tools.speech)
+    heard, window_s = _heard(shot, tools), _times(shot, window.start, window.start + window.length)
+    if heard is None:
+        return {}
+    shared = turns.has_other_voice(*window_s)
+    turn_s = window_s if shared else turns.turn(*window_s, _COMPARED_S)
+    frames = slice(*(round((time_s - shot.times_s[0]) / FRAME_S) for time_s in turn_s))
+    speech = {"speech_share": float(heard.speech[frames].mean())}
+    if shared:
+        return speech
+    still = {"still_lips_share": float((heard.speech & heard.still)[frames].mean())}
+    return speech | still | _sync(shot, heard, window_s, turn_s, tools)
 
 
 @dataclass(frozen=True, eq=False)
 class _Heard:
-    """Of a shot with audio: the lips ``[T, 3]`` in each analysed frame, and the frames of audio with speech, ``[N]``."""
+    """Of a shot with audio: the lips ``[T, 3]`` in each analysed frame, and the frames of audio with speech and with still
+    lips, ``[N]``.
+    """
 
     lips: np.ndarray
     speech: np.ndarray
+    still: np.ndarray
+
+
+def _heard(shot: Shot, tools: SoundTools) -> _Heard | None:
+    if SoundConfig.name not in shot.memo:
+        shot.memo[SoundConfig.name] = _hear(shot, tools)
+    heard: _Heard | None = shot.memo[SoundConfig.name]
+    return heard
 
 
 def _hear(shot: Shot, tools: SoundTools) -> _Heard | None:
-    record, probed = shot.record, shot.probed
-    start_s, stop_s = _times(shot, 0, len(record))
+    probed = shot.probed
+    start_s, stop_s = _times(shot, 0, len(shot.times_s))
     try:
         blocks = sound_blocks(probed.path, start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
         speech = tools.speech.probabilities(blocks) >= SPEECH
@@ -196,32 +230,31 @@ def _hear(shot: Shot, tools: SoundTools) -> _Heard | None:
         return None
     if not len(speech):
         return None
-    lips = np.full((len(record), 3), np.nan)
-    for piece in pieces(len(record)):  # because an hour of all points takes 250 MB
-        found = metric_landmarks(record.points[piece], record.width, record.height, shot.canonical)
-        lips[piece] = lip_shape(found.points)
-    return _Heard(lips, speech)
+    lips = lips_of(shot).shape
+    return _Heard(lips, speech, _still(shot, lips[:, 0], len(speech)))
 
 
-def _still(shot: Shot, heard: _Heard) -> np.ndarray:
-    """Whether the lips are still during each frame of audio; bool ``[N]``."""
-    times_s, gap = shot.times_s, heard.lips[:, 0]
+def _still(shot: Shot, gap: np.ndarray, frames: int) -> np.ndarray:
+    """Whether lips with the ``gap[T]`` are still during each of so many ``frames`` of audio; bool ``[N]``."""
+    times_s = shot.times_s
     seen = np.isfinite(gap)
     gap = np.interp(times_s, times_s[seen], gap[seen])
     second = round(shot.fps / 2) * 2 + 1
     around = np.lib.stride_tricks.sliding_window_view(np.pad(gap, second // 2, mode="edge"), second)
     low, high = np.percentile(around, [5, 95], axis=1)
-    heard_s = times_s[0] + (np.arange(len(heard.speech)) + 0.5) * FRAME_S
+    heard_s = times_s[0] + (np.arange(frames) + 0.5) * FRAME_S
     return np.asarray((high - low < _STILL_CM)[np.searchsorted(times_s[1:], heard_s)])
 
 
-def _sync(shot: Shot, heard: _Heard, window_s: tuple[float, float], tools: SoundTools) -> dict[str, float]:
-    """The delay between lips and audio in up to :data:`_COMPARED_S` of the shot around the times ``window_s``."""
+def _sync(
+    shot: Shot, heard: _Heard, window_s: tuple[float, float], within_s: tuple[float, float], tools: SoundTools
+) -> dict[str, float]:
+    """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around the times ``window_s``."""
     times_s, probed = shot.times_s, shot.probed
-    first_s, last_s = _times(shot, 0, len(times_s))
+    first_s, last_s = within_s
     start_s = max(first_s, min((window_s[0] + window_s[1] - _COMPARED_S) / 2, last_s - _COMPARED_S))
     stop_s = min(last_s, start_s + _COMPARED_S)
-    speech = heard.speech[round((start_s - first_s) / FRAME_S) : round((stop_s - first_s) / FRAME_S)]
+    speech = heard.speech[round((start_s - times_s[0]) / FRAME_S) : round((stop_s - times_s[0]) / FRAME_S)]
     compared = (start_s <= times_s) & (times_s < stop_s)
     found = np.isfinite(heard.lips[compared]).all(axis=1)
     if speech.mean() < _LEAST_SPEECH or found.mean() < _LEAST_FOUND:

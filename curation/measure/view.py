@@ -110,6 +110,8 @@ class SourceWindow(Window):
     """The setting ``window.longer_s``."""
     audio_moved_s: float = 0.0
     """How much later the sample will have its audio than the source, by ``sound.fix_sync``."""
+    _statistics: dict[str, float] = field(default_factory=dict, init=False)
+    """What earlier measures have returned as numbers, by ledger column."""
 
     def __post_init__(self) -> None:
         self.fps, self.length = self.shot.fps, len(self.indices)

@@ -8,6 +8,7 @@ import numpy as np
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure._own import Ready
+from faceloom.curation.measure._roles import other_voice
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
@@ -74,6 +75,8 @@ class Judge:
 
     def spoken(self, window: Candidate) -> np.ndarray | None:
         """When the words around a complete ``window`` are heard in its sample: ``[N, 2]``. None if that is not known."""
+        if other_voice(window.statistics):
+            return None
         for measure in self._measures:
             with self._clock.step(measure.name):
                 if (words := measure.measure._spoken(self._shots.around(window)[0])) is not None:

@@ -30,6 +30,7 @@ def build(
     max_per_source: str | None = None,
     take: str | None = None,
     seed: int | None = None,
+    other_voices: bool = False,
     quiet: bool = False,
 ) -> BuildResult:
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
@@ -42,7 +43,7 @@ def build(
     own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.
 
     ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
-    chosen by ``seed``.
+    chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -58,6 +59,7 @@ def build(
         size=size,
         framing=framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
+        other_voices=other_voices,
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

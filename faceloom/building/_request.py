@@ -12,9 +12,10 @@ from faceloom.curation.config import CurationConfig, other_than_default, recorde
 from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
 from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.folders import exported_frames
-from faceloom.curation.exports.plan import RECORD, frames_of, read_record, refuse_unpaired
+from faceloom.curation.exports.plan import RECORD, ExportRecord, frames_of, read_record, refuse_unpaired
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure._framing import ExportConfig
+from faceloom.curation.measure._roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.shards._selection import Selection
@@ -25,12 +26,14 @@ from faceloom.storage.location import is_remote
 _LONGEST_S = 10.0
 """The longest clip that is looked for."""
 _SOUND_RULES = {"required": True, "min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2}
+_SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVERLAP_S}
 _MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
 
 
 def _every_second() -> dict[str, Any]:
-    """Settings that take all that passes the rules, of every person, in pieces."""
-    return {"character": {"each": True}, "window": {"most": 100_000}, "video": {"piece_s": 60.0}}
+    """Settings that take all that passes the rules, of every person, in pieces, and say who speaks."""
+    tree = {"character": {"each": True}, "window": {"most": 100_000}, "video": {"piece_s": 60.0}}
+    return {**tree, "measures": {"speaker": {}}}
 
 
 @dataclass(frozen=True)
@@ -41,6 +44,7 @@ class ExportOptions:
     size: str | None
     framing: str | None
     selection: Selection | None = None
+    other_voices: bool = False
 
 
 @dataclass(frozen=True)
@@ -60,6 +64,7 @@ class Request:
     size: str | None = None
     framing: str | None = None
     selection: Selection | None = None
+    other_voices: bool = False
 
     @property
     def manifest(self) -> Path:
@@ -111,11 +116,15 @@ class Request:
         tree["window"] |= {"frames": analysed, "min_frames": analysed}
         if target.hears:
             tree["sound"] = _SOUND_RULES | ({} if given.sound.fix_sync else {"max_offset_ms": _MAX_OFFSET_MS})
+            tree["sound"]["own_turns"] = True
+            if not self.other_voices:  # what the export would leave out is not worth encoding
+                tree["measures"]["speaker"] = dict(_SPEAKER_RULES)
             if given.sound.syncnet:
                 tree["sound"]["min_sync_gain"] = _MIN_SYNCNET_GAIN
         if target.speech is not None:
-            tree["measures"] = {"transcript": {}}
-            tree |= transcript_settings(load(CurationConfig, self.config, self.overrides, defaults=[tree]))
+            tree["measures"]["transcript"] = {}
+            larger = transcript_settings(load(CurationConfig, self.config, self.overrides, defaults=[tree]))
+            tree["measures"] |= larger.get("measures", {})
         return tree
 
     def export_options(self, config: CurationConfig) -> ExportOptions | None:
@@ -125,6 +134,7 @@ class Request:
         """
         if self.target is None:
             given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, "--pairs": self.pairs}
+            given["--other-voices"] = self.other_voices or None
             if option := next((name for name, value in given.items() if value is not None), None):
                 raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
             if self.selection is not None:
@@ -161,7 +171,20 @@ class Request:
             raise UserError(f"{self.export} holds an export {had}; move it away, or choose another --out")
         if selection := before.selection if before else self.selection:
             selection.refuse_shorter(target.written(frames) / target.fps)
-        return replace(options, selection=selection)
+        return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
+
+    def _other_voices(self, target: Target, config: CurationConfig, before: ExportRecord | None) -> bool:
+        """Whether the export takes clips with another voice. One that has begun goes on as it was."""
+        if not (self.other_voices and target.hears):
+            return before is not None and before.other_voices
+        limits = config.measures.get("speaker", {})
+        if self.begun_with() is not None and all(limits.get(name) is not None for name in _SPEAKER_RULES):
+            raise UserError(f"--other-voices: {self.dataset} was begun without them; choose another --out")
+        if before is not None and not before.other_voices:
+            raise UserError(
+                f"{self.export} holds an export without --other-voices; move it away, or choose another --out"
+            )
+        return True
 
     def _crops(self, target: Target, known: ExportConfig) -> ExportConfig:
         """A build always has the model's own sizes."""

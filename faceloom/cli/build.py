@@ -14,6 +14,7 @@ from faceloom.cli.options import (
     MaxPerPerson,
     MaxPerSource,
     Measures,
+    OtherVoices,
     Overrides,
     Pairs,
     PlanOnly,
@@ -60,6 +61,7 @@ def build(
     max_per_source: MaxPerSource = None,
     take: Take = None,
     seed: SelectionSeed = None,
+    other_voices: OtherVoices = False,
     measures: Measures = None,
     pairs: Pairs = None,
     columns: ListColumns = None,
@@ -88,6 +90,7 @@ def build(
         size,
         framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
+        other_voices=other_voices,
     )
     job = Build(request, text_console())
     if plan:

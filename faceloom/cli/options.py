@@ -88,6 +88,13 @@ Framing = Annotated[
         help="A close-up, the upper body, or as wide as the source. Default: wide.",
     ),
 ]
+OtherVoices = Annotated[
+    bool,
+    typer.Option(
+        "--other-voices",
+        help="Give a model that trains on audio also the clips of listeners, and of people who speak at once.",
+    ),
+]
 MaxPerPerson = Annotated[
     str | None,
     typer.Option(

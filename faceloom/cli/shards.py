@@ -15,6 +15,7 @@ from faceloom.cli.options import (
     MaxPerPerson,
     MaxPerSource,
     NewDataset,
+    OtherVoices,
     Pairs,
     RayAddress,
     SelectionSeed,
@@ -215,6 +216,7 @@ def shards_export(
     max_per_source: MaxPerSource = None,
     take: Take = None,
     seed: SelectionSeed = None,
+    other_voices: OtherVoices = False,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -224,6 +226,7 @@ def shards_export(
         idle = {"--out": out, "--caption": caption, "--pairs": pairs, "--address": address, "--where": where}
         idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed}
         idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
+        idle["--other-voices"] = other_voices or None
         given = [name for name, value in idle.items() if value is not None]
         if given:
             raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
@@ -259,6 +262,7 @@ def shards_export(
         size,
         framing,
         selection,
+        other_voices,
     )
     if not plan.finished:
         resources = connect(address)
