@@ -121,7 +121,7 @@ def _delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:
 
 
 def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """The joint states ``[S, P]``, and how likely each is in each moment, ``[N, S]``. ``motion`` and ``match``: ``[P, N]``."""
+    """The joint states ``[S, P]``, and how likely each is in each moment, ``[N, S]``. The first two are ``[P, N]``."""
     people, moments = motion.shape
     states = np.array(list(itertools.product(range(4), repeat=people)))
     mains, seconds = ((states == state).sum(axis=1) for state in (_MAIN, _SECOND))

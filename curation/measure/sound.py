@@ -249,7 +249,7 @@ def _still(shot: Shot, gap: np.ndarray, frames: int) -> np.ndarray:
 def _sync(
     shot: Shot, heard: _Heard, window_s: tuple[float, float], within_s: tuple[float, float], tools: SoundTools
 ) -> dict[str, float]:
-    """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around the times ``window_s``."""
+    """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around ``window_s``."""
     times_s, probed = shot.times_s, shot.probed
     first_s, last_s = within_s
     start_s = max(first_s, min((window_s[0] + window_s[1] - _COMPARED_S) / 2, last_s - _COMPARED_S))
