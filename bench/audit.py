@@ -1,10 +1,11 @@
 """The audit page of a large ledger: time to write it, its size, and how fast Chromium opens and updates it.
 
-    python -m bench.audit [--rows 10000 40000 1000000]
+    python -m bench.audit [--rows 10000 40000 1000000] [--stretches 30]
 
 Ledgers are synthetic and seeded, in fragments of 4096 rows; a million rows are 50 000 different ones, 20 times each.
 Their random statistics do not compress, which is the worst case for the size. There are no previews; each would add about
-15 kB.
+15 kB. Each row is a source with a timeline, of `--stretches` stretches if that is given. There are no frames; each would
+add about 15 kB too.
 
 - decided in the page: the rows in the file; above 40 000, a sample.
 - written: `faceloom audit` without its start-up.
@@ -26,7 +27,7 @@ from rich.table import Table
 
 from faceloom.curation.audit.page.page import write_page
 from tests.browser import READY, Visit, chromium, visiting
-from tests.curation.large_ledgers import made_up_ledger, write_ledger
+from tests.curation.large_ledgers import made_up_ledger, with_stretches, write_ledger
 
 _MOVES = 12
 # From a setting's change to the end of the frame that shows it.
@@ -44,7 +45,8 @@ def main() -> None:
     """Print one row a size of ledger."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, nargs="+", default=[10_000, 40_000, 1_000_000])
-    sizes = parser.parse_args().rows
+    parser.add_argument("--stretches", type=int, default=0, help="of each source; an even number")
+    asked = parser.parse_args()
     table = Table(
         "rows", "decided in the page", "written in s", "MB", "opened in s", "decided again in ms: median", "most"
     )
@@ -52,16 +54,17 @@ def main() -> None:
         column.justify = "right"
     with chromium() as browser:
         version = browser.version
-        for rows in sizes:
+        for rows in asked.rows:
             with tempfile.TemporaryDirectory() as folder, visiting(browser) as visit:
-                table.add_row(*_measure(Path(folder), rows, visit))
+                table.add_row(*_measure(Path(folder), rows, asked.stretches, visit))
     console = Console()
     console.print(table)
     console.print(f"{platform.processor() or platform.machine()}, {os.cpu_count()} CPUs, Chromium {version}")
 
 
-def _measure(folder: Path, rows: int, visit: Visit) -> tuple[str, ...]:
-    root = write_ledger(folder / "set", made_up_ledger(rows), fragment_rows=4096)
+def _measure(folder: Path, rows: int, stretches: int, visit: Visit) -> tuple[str, ...]:
+    ledger = made_up_ledger(rows)
+    root = write_ledger(folder / "set", with_stretches(ledger, stretches) if stretches else ledger, fragment_rows=4096)
     start = time.perf_counter()
     written = write_page(root, folder / "audit.html")
     wrote_s = time.perf_counter() - start

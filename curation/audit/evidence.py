@@ -55,7 +55,10 @@ def evidence(
     scope, sampling = _SCOPES.get(rule, "window"), trace.sampling
     if scope == "census" and trace.census is not None and sampling is not None:
         at = np.searchsorted(sampling.times_s, trace.census.cast.times_s)
-        return _of_census(rule, threshold, trace.census, at, config)
+        found = _of_census(rule, threshold, trace.census, at, config)
+        # The census is of a whole shot, and a person's lane may be only a part of it.
+        own = (trace.census.cast.times_s >= sampling.times_s[0]) & (at < len(sampling.times_s))
+        return Evidence(at[own], found.what, found.values[own], found.limit, found.decided[own])
     if scope == "track" and trace.followed is not None:
         return _of_track(rule, trace.followed)
     if scope == "window" and trace.followed is not None and trace.window is not None:

@@ -155,16 +155,18 @@ def _look(row: Mapping[str, Any]) -> Seen:
         found = evidence(row["rule"], row["threshold"], trace, config, tools.hands) if _is_known(row, config) else None
         if found is None or trace.sampling is None:
             return Seen("this time, it was decided before this rule: the source or the version has changed")
-        return _seen(row["rule"], found, trace, trace.reader or FrameReader(probe(row["path"])))
+        # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
+        zero_s = probe(row["path"]).pts_s[0] if row.get("stretches") else trace.sampling.times_s[0]
+        return _seen(row["rule"], found, trace, trace.reader or FrameReader(probe(row["path"])), float(zero_s))
     except Exception as error:  # a decoder or a model may raise anything
         return Seen(f"{row['path']} can no longer be read: {type(error).__name__}: {error}")
 
 
-def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader) -> Seen:
+def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader, zero_s: float) -> Seen:
     assert trace.sampling is not None
     shown = most_telling(found)
     frames = found.frames[shown]
-    times_s = trace.sampling.times_s - trace.sampling.times_s[0]
+    times_s = trace.sampling.times_s - zero_s
     pictures = []
     for i, at, picture in zip(shown, frames, reader.frames(trace.sampling.indices[frames]), strict=True):
         value = "" if np.isnan(found.values[i]) or found.limit is None else f", {found.values[i]:.4g}"
@@ -198,14 +200,15 @@ def _marked(picture: np.ndarray, at: int, rule: str, trace: Trace) -> Picture:
 
     if trace.followed is not None and _SCOPES.get(rule, "window") in {"track", "window"}:
         marked = np.asarray(draw_on(marked, trace.followed.track.record.points[at, :, :2] * [width, height]), np.uint8)
-    if trace.window is not None and rule in {"upscale", "padding", "poster", "mirror", "face_outside"}:
+    if trace.window is not None and rule in {"upscale", "padding", "poster", "mirror", "other_face", "face_outside"}:
         crop = trace.window.crop
         frame_of(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP)
     if trace.window is not None and rule in {"text", "face_text"}:
         across, down = picture.shape[1::-1]
         for x0, y0, x1, y1 in np.reshape(trace.window.text_boxes or (), (-1, 4)).tolist():
             frame_of(Box(x0 * across, y0 * down, x1 * across, y1 * down), _OTHER)
-    if trace.census is not None and _SCOPES.get(rule, "window") in {"census", "track"} and trace.sampling is not None:
+    by_census = trace.followed is None or _SCOPES.get(rule, "window") in {"census", "track"}
+    if trace.census is not None and by_census and trace.sampling is not None:
         cast = trace.census.cast
         look = int(np.argmin(np.abs(cast.times_s - trace.sampling.times_s[at])))
         if (main := cast.main[look]) is not None:
@@ -225,7 +228,7 @@ def _chart(found: Evidence, times_s: np.ndarray) -> Picture | None:
     at, left, right = times_s[found.frames], 60, chart.shape[1] - 10
 
     def place(time_s: float, value: float) -> tuple[int, int]:
-        x = left + (right - left) * time_s / max(float(times_s[-1]), 1e-9)
+        x = left + (right - left) * (time_s - times_s[0]) / max(float(times_s[-1] - times_s[0]), 1e-9)
         return round(x), round(_CHART_HEIGHT - LINE - (_CHART_HEIGHT - LINE - 4) * max(0.0, value) / high)
 
     for i in np.flatnonzero(known):

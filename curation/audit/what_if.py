@@ -1,7 +1,7 @@
 """Computes what other thresholds would have decided, from the ledger alone."""
 
 from collections import ChainMap
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -253,14 +253,16 @@ def _other_window(
 
 def _asks_for_less(statistics: Columns, was: CurationConfig, config: CurationConfig) -> bool:
     """Whether any rule about windows is more lenient towards any row under ``config``."""
+    return any(rule.scope == "window" for rule in _looser_rules(statistics, was, config))
+
+
+def _looser_rules(statistics: Columns, was: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
+    """The rules that are more lenient towards any row under ``config``."""
     changed = {change.setting for change in changes(was, config)}
     for rule in rules_under(config):
         read = settings_in(rule.value) | settings_in(rule.threshold)
-        if rule.scope == "window" and changed & read:
-            gained = np.greater(_room(rule, statistics, config), _room(rule, statistics, was))
-            if gained.any():
-                return True
-    return False
+        if changed & read and np.greater(_room(rule, statistics, config), _room(rule, statistics, was)).any():
+            yield rule
 
 
 def _room(rule: Rule, statistics: Columns, config: CurationConfig) -> Number:

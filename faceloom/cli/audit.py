@@ -45,6 +45,14 @@ def audit_page(
     review: Annotated[
         int, typer.Option(min=0, metavar="N", help="Show at least N clips to review, half of them kept ones.")
     ] = 0,
+    frames_of: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--frames-of",
+            metavar="CLIP",
+            help="Give every stretch of this clip id or source key a frame in its timeline; can be repeated.",
+        ),
+    ] = None,
 ) -> None:
     """Write an HTML page that shows why clips were kept, rejected or failed, and what other thresholds would do.
 
@@ -54,7 +62,7 @@ def audit_page(
 
     console = text_console()
     with console.status("reading the ledger") as status:
-        page = write_page(dataset, out, status.update, review=review)
+        page = write_page(dataset, out, status.update, review=review, frames_of=frames_of or ())
     typer.echo(
         f"{out}: {counted(page.rows, 'row', grouped=True)}, {counted(page.previews, 'preview')}, {page.bytes / 1e6:.1f} MB"
     )
@@ -154,6 +162,7 @@ def what_if(
     """
     from itertools import islice
 
+    from faceloom.curation.audit._what_if_time import time_after
     from faceloom.curation.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.curation.audit.moves import moves_as_json, moves_of, write_moves
     from faceloom.curation.audit.what_if import what_if_with_clips
@@ -162,12 +171,15 @@ def what_if(
     result, ledger = what_if_with_clips(dataset, source, overrides or ())
     if not DatasetRecord.load(dataset).complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
+    time = time_after(dataset, ledger, result)
     if as_json:
         listed = moves_as_json(ledger, result, limit)
-        print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed})
+        print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed, "time": time.as_json()})
     else:
         for part in what_if_tables(result):
             text_console().print(part, highlight=False)
+        for line in time.lines():
+            text_console().print(line, highlight=False, soft_wrap=True)
         first = list(islice(moves_of(ledger, result), limit))
         if first:
             text_console().print(moves_table(first, sum(result.moves().values()), result.config), highlight=False)

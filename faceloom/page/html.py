@@ -28,6 +28,7 @@ def assemble(title: str, assets: Traversable, scripts: Sequence[str], contents: 
             "default-src 'none'",
             f"script-src '{_hash(script)}'",
             f"style-src '{_hash(style)}'",
+            "img-src data:",
             "media-src data:",
             "base-uri 'none'",
             "form-action 'none'",

@@ -70,6 +70,39 @@ def made_up_ledger(rows: int, seed: int = 0, datasets: int = 3, all_statistics: 
     return pa.Table.from_arrays(arrays, schema=SCHEMA)
 
 
+def with_stretches(ledger: pa.Table, each: int, seed: int = 0) -> pa.Table:
+    """The ``ledger`` in which every clip that has not failed has ``each`` stretches of 1 to 8 s, in two lanes.
+
+    The first is the clip's sample, if it was kept. The others are rejected by random rules, with random values.
+    """
+    rng, rows = np.random.default_rng(seed), len(ledger)
+    lengths = rng.uniform(1, 8, (rows, 2, each // 2))
+    ends = lengths.cumsum(axis=2)
+    outcomes = ledger["outcome"].to_numpy()
+    kept = (np.arange(rows * each) % each == 0) & np.repeat(outcomes == "kept", each)
+    fields = {
+        "lane": np.tile(np.repeat([0, 1], each // 2), rows),
+        "t0_s": (ends - lengths).ravel(),
+        "t1_s": ends.ravel(),
+        "outcome": np.where(kept, "kept", "rejected"),
+        "rule": pa.array(rng.choice([rule.name for rule in RULES], rows * each), mask=kept),
+        "value": pa.array(rng.uniform(1, 9, rows * each), mask=kept),
+        "threshold": pa.array(np.ones(rows * each), mask=kept),
+        "sample": pa.array(np.repeat(ledger["clip_id"].to_numpy(), each), mask=~kept),
+        "face": np.repeat(np.sort(rng.random((2 * rows, 4))), each // 2, axis=0).tolist(),
+    }
+    kind = SCHEMA.field("stretches")
+    columns = [
+        pa.array(fields[field.name], field.type) if field.name in fields else pa.nulls(rows * each, field.type)
+        for field in kind.type.value_type
+    ]
+    flat = pa.StructArray.from_arrays(columns, fields=list(kind.type.value_type))
+    lists = pa.ListArray.from_arrays(
+        np.arange(rows + 1, dtype=np.int32) * each, flat, mask=pa.array(outcomes == "failed")
+    )
+    return ledger.set_column(SCHEMA.get_field_index("stretches"), kind, lists)
+
+
 def _statistics(rng: np.random.Generator, rows: int) -> dict[str, npt.NDArray[np.float64]]:
     """Values of every statistic: those that a rule bounds mostly pass it, and now and then lie far beyond."""
     config = CurationConfig()

@@ -23,7 +23,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.table import RULES
 from tests.curation.datasets import blank_sample, write_dataset
-from tests.curation.ledgers import _FILES, table_of, write_whole_dataset
+from tests.curation.ledgers import _FILES, decided, table_of, write_whole_dataset
 from tests.curation.shows import show
 
 TALK = Clip("set", "talk.mp4", "/talk.mp4")
@@ -182,3 +182,21 @@ def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert {rule.name for rule in RULES} <= LABELS.keys()
     assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
     assert [amount(90, whole_s) for whole_s in (100, 1000, 20_000)] == ["90.0 s", "1.5 min", "0.03 h"]
+
+
+def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run):
+    rows = show(TALK, (0, 0, 4, "kept"), (1, 2, 6, "kept"), (0, 4, 9, "yaw"), (0, 9, 13, "kept"))
+    rows = [
+        replace(row, statistics=decided(yaw_p95_deg=yaw).statistics) for row, yaw in zip(rows, (5, 30, 5), strict=True)
+    ]
+    write_whole_dataset(tmp_path / "set", [rows])
+
+    def time(yaw):
+        return [
+            *json.loads(run("what-if", tmp_path / "set", "--json", f"--set=motion.max_yaw_deg={yaw}")[1])[
+                "time"
+            ].values()
+        ]
+
+    assert time(20) == [3, 2, 10, 8, 0]
+    assert time(80) == [3, 3, 10, 10, 3]

@@ -2,7 +2,7 @@
 
 import base64
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import UTC, datetime
 from importlib.resources import files
 from pathlib import Path
@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 import faceloom
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page._added import added_columns
+from faceloom.curation.audit.page._timelines import timelines
 from faceloom.curation.audit.page.contents import (
     charts_and_controls,
     failures,
@@ -53,7 +54,7 @@ is_audit_page = is_page(_TITLE)
 _SCRIPTS = (
     *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
-    *("added.js", "composition.js", "page.js"),
+    *("added.js", "composition.js", "timeline.js", "timelines.js", "page.js"),
 )
 _DATASETS_SHOWN = 40
 _TEXT_SHOWN = 400  # characters
@@ -76,10 +77,15 @@ class Written:
 
 
 def write_page(
-    dataset: Path, out: Path, say: Callable[[str], None] = lambda _: None, most_rows: int = MOST_ROWS, review: int = 0
+    dataset: Path,
+    out: Path,
+    say: Callable[[str], None] = lambda _: None,
+    most_rows: int = MOST_ROWS,
+    review: int = 0,
+    frames_of: Sequence[str] = (),
 ) -> Written:
     """Write the page of ``dataset`` to ``out``. ``say`` receives the progress. At least ``review`` clips are shown, if there
-    are as many.
+    are as many. If ``frames_of`` names clip ids or source keys, the timelines have a frame of each of their stretches.
 
     If the ledger has more than ``most_rows`` rows, the page has a sample of them. Raises :class:`UserError` if there is no
     dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if it exists and is not an audit page.
@@ -97,6 +103,7 @@ def write_page(
     say(f"{len(ledger):,} rows")
     config = recorded_config(record.config)
     contents, examples = _contents(dataset, record, ledger, config, most_rows, review)
+    contents["time"] = timelines(dataset, record, ledger, _parts(dataset), frames_of, say)
     contents["examples"] = _examples(dataset, ledger, examples, [*own_texts(config)], say)
     contents["added"] = added_columns(dataset, record, ledger, [example.row for example in examples], most_rows)
     contents["composition"] = composition(traits_of(dataset, record, [ledger]), top=8)
@@ -188,9 +195,11 @@ def _examples(
     said: dict[str, str] = {}
     for part in set(parts):
         said |= caption_texts(dataset, part, [row for row, its in zip(rows, parts, strict=True) if its == part])
+    lost = [row for row in rows if row["outcome"] != "kept"]
+    shown = [_rejected_part(row) for row in lost]
     from_sources = source_previews(
-        [Clip(**{name: row[name] for name in _CLIP if name in row}) for row in rows if row["outcome"] != "kept"],
-        text_boxes,
+        shown,
+        {clip.clip_id: text_boxes[row["clip_id"]] for clip, row in zip(shown, lost, strict=True)},
     )
     made = []
     for number, (example, row, part) in enumerate(zip(examples, rows, parts, strict=True), 1):
@@ -202,6 +211,17 @@ def _examples(
         made.append(_example(example, row, preview) | {"caption": said.get(row["clip_id"]), "texts": texts})
         say(f"{number} of {len(examples)} previews")
     return made
+
+
+def _rejected_part(row: Mapping[str, Any]) -> Clip:
+    """The clip of ``row``. If it has stretches: its own sample's, or else the longest that its rule rejected."""
+    clip, stretches = Clip(**{name: row[name] for name in _CLIP if name in row}), row.get("stretches") or ()
+    own = [each for each in stretches if each["sample"] == row["clip_id"]]
+    own = own or [each for each in stretches if each["rule"] == row["rule"]]
+    if not own:
+        return clip
+    longest = max(own, key=lambda each: each["t1_s"] - each["t0_s"])
+    return replace(clip, t0_s=longest["t0_s"], t1_s=longest["t1_s"])
 
 
 def _parts(dataset: Path) -> Callable[[int], int]:

@@ -24,6 +24,7 @@ async function start() {
   const changes = new Changes(contents, decider, state);
   const examples = new Examples(contents, decider, meanings, new Reviews(contents));
   const added = contents.added && await addedSection(contents.added, examples);
+  const time = contents.time && await timeSection(contents.time);
   const perDataset = new Datasets(contents, decider);
   const onCards = new Set(contents.controls.flatMap((control) => control.charts));
   const others = contents.charts.filter((_, i) => !onCards.has(i)).map((data) => new Chart(data));
@@ -38,6 +39,7 @@ async function start() {
   place.replaceChildren(
     heading(contents, decider),
     h("main", { id: "main", tabindex: "-1" },
+      time,
       h("section", { class: "what-if" },
         h("h2", {}, "Thresholds"),
         h("p", { class: "intro" }, "Move a threshold, and the page decides every clip of the ledger again."),

@@ -13,7 +13,12 @@ function heading(contents, decider) {
     [whole.format(failed), `failed, ${percent.format(failed / all)}`],
   ];
   if (unknown) facts.push([whole.format(unknown), `to be curated again, ${percent.format(unknown / all)}`]);
-  if (samples !== kept) facts.splice(2, 0, [whole.format(samples), "samples (some clips have several)"]);
+  if (samples !== kept) facts.splice(2, 0, [whole.format(samples), "samples"]);
+  const { time } = contents;
+  if (time?.seconds) {
+    facts.unshift([amount(time.seconds), `in ${whole.format(time.sources)} ${noun(time.sources, "source")}`],
+      [`${time.estimated_samples ? "≈ " : ""}${amount(time.kept_seconds, time.seconds)}`, `in samples, ${percent.format(time.kept_seconds / time.seconds)}`]);
+  }
   const notes = [];
   if (!contents.complete) notes.push(`The run is not finished: ${whole.format(all)} of ${whole.format(contents.clips)} clips are decided so far.`);
   if (contents.otherwise) notes.push(`This version's rules decide ${whole.format(contents.otherwise)} ${noun(contents.otherwise, "row")} differently from the ledger. “before” follows the ledger, “after” follows these rules.`);
@@ -38,6 +43,8 @@ class Verdict {
     const kept = cell("kept", "kept", "Clips kept under the thresholds below. The number before the arrow is what the ledger kept.");
     kept.lastChild.prepend(this.now, h("span", { class: "arrow", "aria-hidden": "true" }, "→"));
     this.spoken = h("p", { class: "unseen", role: "status" });
+    this.samples = h("p", { class: "samples", hidden: !decider.strata.some(({ further }) => further) });
+    this.datasets = datasets;
     this.reset = h("button", { type: "button", onclick: () => state.reset() }, "Reset");
     this.element = h("div", { class: "verdict" },
       kept,
@@ -45,6 +52,7 @@ class Verdict {
       cell("in", "would pass", "These clips are fully measured, and no rule would reject them. They have no samples yet, so they must be curated again."),
       cell("unknown", "undecided", "No rule rejects these clips so far, but some statistics are missing: a rule rejected them before everything was measured, or a changed setting requires new measurements. Only curating them again can tell."),
       h("div", { class: "tools" }, datasets, this.reset),
+      this.samples,
       this.spoken);
   }
 
@@ -64,6 +72,8 @@ class Verdict {
       this.cells[name][0].textContent = counted(found);
       this.cells[name][1].textContent = errorOf(found);
     }
+    const rows = ({ dataset }) => this.datasets.value === "" || dataset === Number(this.datasets.value);
+    this.samples.textContent = `Samples: ${whole.format(this.decider.countNow(is(KEPT), rows))} → ${counted(this.decider.count(any, is(KEPT), rows))}. The other counts are of clips, each judged by its first sample.`;
     this.reset.disabled = !changed;
     clearTimeout(this.speaking);
     this.speaking = setTimeout(() => {

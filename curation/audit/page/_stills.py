@@ -1,0 +1,115 @@
+"""Chooses the frames that the timelines show, and reads them from their sources.
+
+Each source is opened once, in a separate process and under a deadline, because some files crash the decoder.
+"""
+
+import os
+import time
+from bisect import bisect_left, insort
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, zip_longest
+from pathlib import Path
+from typing import Any
+
+import cv2
+import numpy as np
+
+from faceloom.curation.footage.video import FrameReader, VideoError, probe
+from faceloom.host.machine import cores
+from faceloom.runtime.subprocesses import apart
+from faceloom.storage.location import is_remote, location
+
+_LONGEST_PX = 400
+_QUALITY = 65
+_SEEK_S = 6.0
+"""A longer gap between two frames is skipped, not decoded."""
+_GRACE_S = 60.0
+"""A process that has not answered so long after its time is up hangs."""
+
+
+@dataclass(frozen=True)
+class Stills:
+    """JPEG pictures by the time that was asked for. ``note`` says why some are missing."""
+
+    pictures: Mapping[float, bytes] = field(default_factory=dict)
+    note: str = ""
+
+
+def moments(stretches: Sequence[Mapping[str, Any]], most: int) -> list[float | None]:
+    """For each of the ``stretches`` of a source, the time of its frame; None for some if that takes more than ``most``.
+
+    The causes take turns, each with its longest stretch first. A stretch shows its middle, where its value was measured, or
+    a frame of another lane that is near it.
+    """
+    by_cause: dict[tuple[str, str], list[int]] = {}
+    for at in sorted(range(len(stretches)), key=lambda at: stretches[at]["t0_s"] - stretches[at]["t1_s"]):
+        by_cause.setdefault((stretches[at]["outcome"], stretches[at]["rule"]), []).append(at)
+    chosen: list[float] = []
+    result: list[float | None] = [None] * len(stretches)
+    for at in (at for at in chain.from_iterable(zip_longest(*by_cause.values())) if at is not None):
+        t0_s, t1_s = stretches[at]["t0_s"], stretches[at]["t1_s"]
+        middle_s, near_s = (t0_s + t1_s) / 2, (t1_s - t0_s) / 4
+        after = bisect_left(chosen, middle_s)
+        if near := [time_s for time_s in chosen[max(0, after - 1) : after + 1] if abs(time_s - middle_s) <= near_s]:
+            result[at] = near[0]
+        elif len(chosen) < most and t1_s > t0_s:
+            insort(chosen, middle_s)
+            result[at] = middle_s
+    return result
+
+
+def fair_parts(wanted: Sequence[int], most: int) -> list[int]:
+    """``most`` in equal parts, but for nobody more than is ``wanted``; what is left over goes to the others."""
+    parts: Counter[int] = Counter()
+    for served, at in enumerate(sorted(range(len(wanted)), key=wanted.__getitem__)):
+        parts[at] = min(wanted[at], (most - parts.total()) // (len(wanted) - served))
+    return [parts[at] for at in range(len(wanted))]
+
+
+def unreadable(path: str) -> str:
+    """Why no frame can be read from ``path``; "" if that is worth a try."""
+    if is_remote(location(path)):
+        return "the source is remote, and only local sources have frames"
+    return "" if Path(path).is_file() else "the source file no longer exists"
+
+
+def read_stills(asked: Sequence[tuple[str, Sequence[float]]], patience_s: float) -> Iterator[Stills]:
+    """For each path, the frames at its ascending times, as many as take ``patience_s``. A bad source raises nothing."""
+    items = [(path, times_s, patience_s) for path, times_s in asked]
+    for stills in apart(_read, items, cores(), patience_s + _GRACE_S, _start):
+        yield stills or Stills(note="its decoder crashed or hung")
+
+
+def _start() -> None:
+    # FFmpeg writes to stderr directly, which would garble the progress display.
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+
+
+def _read(asked: tuple[str, Sequence[float], float]) -> Stills:
+    path, times_s, patience_s = asked
+    end, pictures = time.monotonic() + patience_s, {}
+    try:
+        probed = probe(path)
+        shown_s, wanted_s = probed.pts_s - probed.pts_s[0], np.array(times_s)
+        wanted_s = wanted_s[wanted_s <= shown_s[-1] + 1 / (probed.fps or 1)]
+        indices = np.searchsorted(shown_s, wanted_s + 1e-6, "right") - 1
+        seeks = np.flatnonzero(np.diff(wanted_s) > _SEEK_S) + 1 if probed.timed and not probed.joined else []
+        frames = chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks)))
+        for time_s, frame in zip(wanted_s.tolist(), frames, strict=True):
+            pictures[time_s] = _jpeg(frame)
+            if time.monotonic() > end:
+                return Stills(pictures)
+    except VideoError as error:
+        return Stills(pictures, str(error))
+    except Exception as error:  # a decoder may raise anything; the page then lacks only these frames
+        return Stills(pictures, f"{type(error).__name__}: {error}")
+    return Stills(pictures, "" if len(wanted_s) == len(times_s) else "the source ends before this time")
+
+
+def _jpeg(frame: np.ndarray) -> bytes:
+    scale = min(1.0, _LONGEST_PX / max(frame.shape[:2]))
+    size = [max(1, round(side * scale)) for side in frame.shape[1::-1]]
+    small = cv2.cvtColor(cv2.resize(frame, size, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2BGR)
+    return cv2.imencode(".jpg", small, [cv2.IMWRITE_JPEG_QUALITY, _QUALITY, cv2.IMWRITE_JPEG_OPTIMIZE, 1])[1].tobytes()

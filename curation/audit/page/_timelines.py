@@ -1,0 +1,228 @@
+"""What the page shows of each source's time: the account, stretches and frames. ``assets/timelines.js`` draws it."""
+
+import base64
+import shlex
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice, pairwise
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation._time.account import Account, account_of
+from faceloom.curation._time.reading import LOOKED_UP, first_windows, stretch_batches, unplaced, window_frames
+from faceloom.curation._time.spans import Flags, Ints
+from faceloom.curation._time.table import REMOVED, conformed, source_numbers, stretch_table
+from faceloom.curation._time.words import label, reason
+from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills, unreadable
+from faceloom.curation.audit.page.packing import pack_json
+from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.errors import UserError
+from faceloom.shards.dataset import DatasetRecord
+
+MOST_SOURCES = 20_000
+MOST_STRETCHES = 300_000
+"""Beyond either, the page has the timelines of a random sample of the sources."""
+MOST_FRAMES = 600
+PICTURED_SOURCES = 40
+"""The frames are from so many sources at most."""
+_CHUNK = 50
+"""So many timelines are packed together, and unpacked when one of them is shown."""
+_PATIENCE_S, _ASKED_PATIENCE_S = 30.0, 1800.0
+"""How long frames are read from a source; and from one that the user has named."""
+
+
+@dataclass
+class _Source:
+    """A source with its ``stretches``. ``frames`` has a time and a picture's number by the position of a stretch."""
+
+    path: str
+    stretches: pa.Table
+    note: str = ""
+    """Why it lacks frames, if another page would lack them too."""
+    frames: dict[int, tuple[float, int]] = field(default_factory=dict)
+
+
+def timelines(
+    dataset: Path,
+    record: DatasetRecord,
+    ledger: pa.Table,
+    part_of: Callable[[int], int],
+    named: Sequence[str],
+    say: Callable[[str], None],
+) -> dict[str, Any]:
+    """The account of ``dataset``, and timelines of its sources. ``part_of`` gives the part of a row of its ``ledger``.
+
+    If clip ids or source keys are ``named``, each of their stretches gets a frame, and no other does. Raises
+    :class:`UserError` if the ledger lacks one of them.
+    """
+    account, config = account_of(stretch_batches(dataset)), recorded_config(record.config)
+    is_named, numbers = _named_rows(dataset, ledger, named), source_numbers(ledger)
+    rows = np.flatnonzero(_sampled(ledger, numbers, is_named)[numbers])
+    rows = rows[np.argsort(~np.isin(numbers[rows], numbers[is_named]), kind="stable")]
+    taken = conformed(ledger).take(rows)
+    table = stretch_table(taken, window_frames(record), _placed(dataset, record, taken, rows, part_of))
+    sources = list(_sources(table, taken.append_column("path", ledger["path"].take(rows))))
+    clips = set(pc.coalesce(*conformed(ledger).select(["of_clip", "clip_id"]).filter(is_named).columns).to_pylist())
+    pictures = _add_frames(sources[: len(set(numbers[is_named]))] if named else _pictured(sources), clips, say)
+    sources.sort(key=lambda source: not source.frames)
+    causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
+    listed, chunks = [], []
+    for start in range(0, len(sources), _CHUNK):
+        entries, drawn = zip(*(_packed(each, causes, config) for each in sources[start : start + _CHUNK]), strict=True)
+        listed += entries
+        chunks.append(pack_json(drawn))
+    return {
+        **_totals(account),
+        "listed": pack_json(listed),
+        "chunk": _CHUNK,
+        "chunks": chunks,
+        "pictures": [base64.b64encode(picture).decode("ascii") for picture in pictures],
+        "dataset": shlex.quote(str(dataset)),
+    }
+
+
+def _totals(account: Account) -> dict[str, Any]:
+    totals = account.as_json()
+    for row in totals["spent"]:
+        row["label"] = label(row["outcome"], row["because"])
+    return totals
+
+
+def _named_rows(dataset: Path, ledger: pa.Table, named: Sequence[str]) -> Flags:
+    found = np.zeros(len(ledger), bool)
+    for name in named:
+        rows = pc.or_(pc.equal(ledger["clip_id"], name), pc.equal(ledger["source_key"], name))
+        rows = pc.or_(rows, pc.fill_null(pc.equal(conformed(ledger)["of_clip"], name), False)).to_numpy()
+        if not rows.any():
+            raise UserError(
+                f"--frames-of {name}: {dataset} has no decided clip with this id or source key; to list its clips, run: "
+                f"faceloom status {dataset} --clips"
+            )
+        found |= rows
+    return found
+
+
+def _sampled(ledger: pa.Table, numbers: Ints, is_named: Flags) -> Flags:
+    """Marks the sources that fit into the page: the named ones, then others in a seeded random order."""
+    recorded = pc.list_value_length(conformed(ledger)["stretches"])
+    sizes = np.bincount(numbers, pc.fill_null(recorded, 1).to_numpy())
+    sizes -= np.bincount(numbers, pc.is_valid(conformed(ledger)["lane"]).to_numpy())  # they are among the stretches
+    first = np.bincount(numbers, is_named) > 0
+    order = np.lexsort((np.random.default_rng(0).random(len(sizes)), ~first))
+    fitting = order[: max(1, min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES))))]
+    first[fitting] = True
+    return first
+
+
+def _placed(
+    dataset: Path, record: DatasetRecord, taken: pa.Table, rows: Ints, part_of: Callable[[int], int]
+) -> dict[str, tuple[float, float]]:
+    """Where the first samples of the first clips without stretches lie. ``taken`` are these ``rows`` of the ledger."""
+    clips, by_part = unplaced(taken)[:LOOKED_UP], defaultdict(list)
+    for clip_id, at in zip(clips, pc.index_in(pa.array(clips, pa.string()), taken["clip_id"]).to_pylist(), strict=True):
+        by_part[part_of(int(rows[at]))].append(clip_id)
+    frames = window_frames(record)
+    return {
+        clip_id: span
+        for part, own in by_part.items()
+        for clip_id, span in first_windows(dataset, part, taken, own, frames).items()
+    }
+
+
+def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:
+    """The sources of a ``table`` of stretches, which was made from ``ledger``."""
+    starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
+    names = ledger.select(["dataset", "source_key", "path"]).take(
+        np.unique(source_numbers(ledger), return_index=True)[1]
+    )
+    paths = {(row["dataset"], row["source_key"]): row["path"] for row in names.to_pylist()}
+    # A frame shows everybody in it, also a person who was taken down.
+    gone = pc.or_kleene(pc.equal(table["rule"], REMOVED), pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"])))
+    is_gone = pc.fill_null(gone, False).to_numpy()
+    firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
+    for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
+        note = "samples of this source were removed, perhaps by a takedown" if is_gone[start:stop].any() else ""
+        yield _Source(paths[first["dataset"], first["source_key"]], table.slice(start, stop - start), note)
+
+
+def _pictured(sources: Sequence[_Source]) -> list[_Source]:
+    """The sources that get frames: for each cause, one that shows it; then the first."""
+    chosen: dict[int, _Source] = {}
+    seen: set[str | None] = set()
+    for at, source in enumerate(sources):
+        rules = set(source.stretches["rule"].to_pylist())
+        source.note = source.note or unreadable(source.path)
+        if not source.note and not rules <= seen:
+            chosen[at] = source
+            seen |= rules
+    chosen |= islice(((at, source) for at, source in enumerate(sources) if not source.note), PICTURED_SOURCES)
+    return list(chosen.values())[:PICTURED_SOURCES]
+
+
+def _add_frames(sources: Sequence[_Source], clips: set[str], say: Callable[[str], None]) -> list[bytes]:
+    """Give frames to ``sources``, and return the pictures. If there are ``clips``: to all their stretches, and no others."""
+    for source in sources:
+        source.note = source.note or unreadable(source.path)
+    sources = [source for source in sources if not source.note]
+    wanted = [
+        {at: row for at, row in enumerate(source.stretches.to_pylist()) if not clips or row["clip_id"] in clips}
+        for source in sources
+    ]
+    needed = [len(set(moments([*rows.values()], len(rows))) - {None}) for rows in wanted]
+    parts = needed if clips else fair_parts(needed, MOST_FRAMES)
+    planned = [
+        {at: time_s for at, time_s in zip(rows, moments([*rows.values()], most), strict=True) if time_s is not None}
+        for rows, most in zip(wanted, parts, strict=True)
+    ]
+    plans = [(source, times) for source, times in zip(sources, planned, strict=True) if times]
+    asked = [(source.path, sorted(set(times.values()))) for source, times in plans]
+    pictures: list[bytes] = []
+    read = read_stills(asked, _ASKED_PATIENCE_S if clips else _PATIENCE_S)
+    for done, ((source, times), stills) in enumerate(zip(plans, read, strict=True), 1):
+        numbers = {time_s: len(pictures) + at for at, time_s in enumerate(stills.pictures)}
+        pictures += stills.pictures.values()
+        source.frames = {at: (time_s, numbers[time_s]) for at, time_s in times.items() if time_s in numbers}
+        source.note = stills.note
+        say(f"frames of {done} of {len(plans)} sources")
+    return pictures
+
+
+def _packed(
+    source: _Source, causes: Mapping[tuple[str, str], int], config: CurationConfig
+) -> tuple[list[Any], dict[str, Any]]:
+    """The entry of ``source`` in the list: dataset, key, and seconds by cause. And what its timeline draws."""
+    rows = source.stretches.to_pylist()
+    seconds: defaultdict[int, float] = defaultdict(float)
+    clips: dict[str, int] = {}
+    stretches = []
+    for at, (row, line) in enumerate(zip(rows, _lines(rows), strict=True)):
+        cause = causes[row["outcome"], row["rule"] or ""]
+        seconds[cause] += row["seconds"]
+        time_s, picture = source.frames.get(at, (None, None))
+        stretches.append(
+            [
+                *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
+                "" if row["outcome"] == "kept" else reason(row, config),
+                *(clips.setdefault(row["clip_id"], len(clips)), row["sample"], int(row["estimated"])),
+                row["face"] and [round(1000 * side) for side in row["face"]],
+                *(time_s, picture),
+            ]
+        )
+    entry = [rows[0]["dataset"], rows[0]["source_key"], [[cause, round(each, 3)] for cause, each in seconds.items()]]
+    return entry, {"clips": list(clips), "note": source.note, "stretches": stretches}
+
+
+def _lines(stretches: Sequence[Mapping[str, Any]]) -> Iterator[int]:
+    """The line that each stretch is drawn in: that of its lane, or the next free one where clips or windows overlap."""
+    ends_s: defaultdict[int, float] = defaultdict(float)
+    for stretch in stretches:
+        line = stretch["lane"] or 0
+        while ends_s[line] > stretch["t0_s"] + 0.05:  # clips are cut at times, and stretches at frames
+            line += 1
+        ends_s[line] = stretch["t1_s"]
+        yield line
