@@ -310,7 +310,7 @@ def test_further_windows_are_samples_and_no_clips(visit: Visit, tmp_path: Path):
     assert_agrees(visit, result)
     facts = dict(zip(*(visit.page.locator(f".facts {tag}").all_inner_texts() for tag in ("dt", "dd")), strict=True))
     assert facts["clips"] == "400"
-    assert facts["samples (some clips have several)"] == str(int(np.sum(result.before.outcome == 0)))
+    assert facts["samples"] == str(int(np.sum(result.before.outcome == 0)))
 
 
 def test_a_ledger_of_failures_only_is_shown_too(visit: Visit, tmp_path: Path):
