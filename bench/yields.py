@@ -12,7 +12,7 @@ side by side whose voices alternate. Those who are not heard go on talking, whic
 - Roles are scored for samples that have one speaker in three quarters of their time.
 
 ``faceloom build`` runs without flow and tokens. ``--before`` is a checkout of an earlier version, whose ``curate`` runs with
-its defaults. PySceneDetect's shots are cut into pieces of a window's length. ``--out`` keeps everything, and resumes.
+its default rules. PySceneDetect's shots are cut into pieces of a window's length. ``--out`` keeps everything, and resumes.
 """
 
 import argparse
@@ -37,6 +37,7 @@ from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import FPS, FRAMES, decode_field
 
 _BARE = ("--set", "flow.model=none", "--set", "face.encoder=none", "--set", "sample_video.preset=ultrafast")
+_CHEAP = ("--set", "flow.model=raft-small", "--set", "flow.scale=0.25", "--set", "flow.iterations=1")
 
 
 @dataclass(frozen=True)
@@ -70,7 +71,7 @@ def main() -> None:
         found = {"faceloom build": list(samples_of(out / "dataset"))}
         if given.before:
             _faceloom(given.before, "ingest", "folder", "--root", folder, "--out", out / "before.parquet")
-            _faceloom(given.before, "curate", "--manifest", out / "before.parquet", "--out", out / "before", *_BARE)
+            _faceloom(given.before, "curate", "--manifest", out / "before.parquet", "--out", out / "before", *_CHEAP)
             found[given.before.name] = list(samples_of(out / "before"))
         found["PySceneDetect, fixed pieces"] = [piece for name in truth for piece in scene_pieces(folder / name)]
         table = Table("", "samples", "yield", "faulty", "roles judged", "roles right")
