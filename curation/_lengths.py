@@ -85,10 +85,11 @@ def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> fl
             raise _NoRanges
         if size > storage.source_mib << 20:
             return None
-        try:
-            file.seek(max(0, size - 1))
-            file.read(1)
-        except ValueError:  # fsspec's answer if a range comes back as the whole file
-            raise _NoRanges from None
-        file.seek(0)
+        if "https" in where.fs.protocol:
+            try:
+                file.seek(max(0, size - 1))
+                file.read(1)
+            except ValueError:  # fsspec's answer if a range comes back as the whole file
+                raise _NoRanges from None
+            file.seek(0)
         return length_s(file, trusted_below_s)

@@ -98,10 +98,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         with tempfile.TemporaryDirectory(prefix="faceloom-sample-") as folder:
             manifest = Path(folder) / "sample.parquet"
             write_manifest(chosen, manifest)
-            video = plan.config.video.model_copy(update={"piece_s": 0.0})  # these are pieces already
-            trial = prepare(
-                plan.config.model_copy(update={"run": run, "video": video}), manifest, out, None, plan.all_statistics
-            )
+            trial = prepare(plan.config.model_copy(update={"run": run}), manifest, out, None, plan.all_statistics)
             decide(trial)
         costs = np.array(ask(out, _MEASURED).rows, np.float64)
     finally:

@@ -165,7 +165,6 @@ def _prepare(
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     missing = to_fetch(weights(config))
-    _check_writable(out)
     pieces = None
     if config.video.piece_s:
         known = merged(stored_lengths(out), *([earlier._pieces.lengths] if earlier and earlier._pieces else []))
@@ -189,6 +188,7 @@ def _prepare(
         licences=_licences(manifest, clips, out),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
     )
+    _check_writable(out)
     if before is not None:
         _refuse_other_run(before, record, out)
     added = additions(manifest, limit, out, None if before is None else before.manifest)

@@ -25,7 +25,7 @@ from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig, read_sound
-from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, probe, sample_indices
+from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.sound import SOUND_RATE
@@ -118,7 +118,7 @@ class ClipCutter:
         self._target = target
         self._out = Path(out)
         self._written = self._target.written(frames)
-        self._sources = _Sources(storage)
+        self._sources, self._drivers = _Sources(storage), _Sources(storage)
         self._shapes = shapes
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
@@ -238,7 +238,7 @@ class ClipCutter:
         end_s = begin_s + (self._written - 1) / self._target.fps
         if end_s > driver.seconds:
             raise UnfitError("goes on after the end of its pair")
-        other = probe(driver.path)
+        other = self._drivers.probe(driver.path)
         if Path(driver.path).stat().st_size != driver.size:
             raise SourceChangedError(f"{driver.path} has changed since it was compared; run `faceloom pairs` again")
         window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
