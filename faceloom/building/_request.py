@@ -95,7 +95,10 @@ class Request:
     def target_settings(self) -> dict[str, Any]:
         """Default settings that compute what the trainer reads, and no more. Raises :class:`UserError` for a wrong target."""
         if self.target is None:
-            return {"face": {"encoder": "siglip"}, **_every_second()}
+            usual = {"face": {"encoder": "siglip"}, **_every_second()}
+            if not load(CurationConfig, self.config, self.overrides, defaults=[usual]).character.each:
+                del usual["measures"]  # with one person in the picture, nothing here needs to know who speaks
+            return usual
         target = target_of(self.target, None)
         given = load(CurationConfig, self.config, self.overrides)
         frames = self.frames or target.usual_frames

@@ -87,6 +87,7 @@ def test_a_failure_is_a_line_with_the_clips_id_and_with_its_place_unless_the_fil
 ) -> None:
     caplog.set_level("INFO", "faceloom")
     runner = Runner.__new__(Runner)  # its plan plays no part in this
+    runner.progress, runner._undecided_s = Progress(clips=2), {}
     runner._watch = Watch("curate", lease_path(tmp_path), tmp_path, lambda _: None)
     runner.decided(LONG, Decision(LONG, Failed("census", error, "/a.mp4: broken"), traceback="Traceback …"))
     runner.decided(LONG, Decision(LONG, Rejected("motion", 0.5, 1.0)))
@@ -101,7 +102,7 @@ def test_a_failure_is_a_line_with_the_clips_id_and_with_its_place_unless_the_fil
 
 def test_sources_that_were_fetched_again_are_counted() -> None:
     runner: Any = object.__new__(Runner)
-    runner.progress, runner._watch = Progress(clips=2), Mock()
+    runner.progress, runner._watch, runner._undecided_s = Progress(clips=2), Mock(), {}
 
     for retries in (2, 0, 1):
         runner.decided(LONG, Decision(LONG, Kept(), retries=retries))

@@ -30,7 +30,7 @@ print(json.dumps({**vars(made), "rows": len(made.ledger), "connected": ray.is_in
 def built(footage, tmp_path_factory):
     """A folder of footage with the output inside it, and what Python returned."""
     folder = tmp_path_factory.mktemp("footage")
-    long_man(folder, 2)
+    long_man(folder, 3)
     for name in ("too_short.mp4", "cut_short.mp4"):
         shutil.copy(footage[name].path, folder)
     (folder / "script.py").write_text(SCRIPT)
@@ -50,7 +50,7 @@ def test_the_result_counts_what_is_in_the_files(built):
     folder, result = built
     counts = [result[name] for name in ("clips", "kept", "rejected", "failed", "samples", "exported", "rows")]
     assert counts == [3, 1, 1, 1, 2, 2, 4]
-    assert result["seconds_in"] == pytest.approx(8 + 1.5, abs=0.1)
+    assert result["seconds_in"] == pytest.approx(12 + 1.5, abs=0.1)
     with tarfile.open(folder / "out/dataset/shards/part-00000.base.tar") as tar:
         names = tar.getnames()
         times = {time for name in names if "meta" in name for time in json.load(tar.extractfile(name))["pts_s"]}
@@ -88,7 +88,7 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     folder, _ = built
     videos = folder / "out/export/videos"
     before = {path: path.stat().st_mtime_ns for path in videos.iterdir()}
-    (folder / "more.mp4").write_bytes((folder / "2_times.mp4").read_bytes() + b"\0\0\0\x08free")
+    (folder / "more.mp4").write_bytes((folder / "3_times.mp4").read_bytes() + b"\0\0\0\x08free")
     told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi").stdout
     assert "in 4 clips" in told  # the exported videos are no footage
     assert "in 4 samples from 2 clips" in told
