@@ -9,7 +9,7 @@ add about 15 kB too.
 
 - decided in the page: the rows in the file; above 40 000, a sample.
 - written: `faceloom audit` without its start-up.
-- opened: from navigation until the page shows its counts.
+- opened: from navigation until the page shows its counts and timelines; also as CPU time of the page's process.
 - decided again: from a change of a setting to the end of the frame that shows it. There are 12 changes: of a plain
   threshold, of one of the five that `motion` reads, and of one that makes statistics stale.
 """
@@ -48,7 +48,14 @@ def main() -> None:
     parser.add_argument("--stretches", type=int, default=0, help="of each source; an even number")
     asked = parser.parse_args()
     table = Table(
-        "rows", "decided in the page", "written in s", "MB", "opened in s", "decided again in ms: median", "most"
+        "rows",
+        "decided in the page",
+        "written in s",
+        "MB",
+        "opened in s",
+        "in CPU s",
+        "decided again in ms: median",
+        "most",
     )
     for column in table.columns:
         column.justify = "right"
@@ -68,10 +75,13 @@ def _measure(folder: Path, rows: int, stretches: int, visit: Visit) -> tuple[str
     start = time.perf_counter()
     written = write_page(root, folder / "audit.html")
     wrote_s = time.perf_counter() - start
+    session = visit.page.context.new_cdp_session(visit.page)
+    session.send("Performance.enable")
     start = time.perf_counter()
     visit.page.goto((folder / "audit.html").as_uri())
     visit.page.wait_for_selector(READY)
     opened_s = time.perf_counter() - start
+    metrics = {each["name"]: each["value"] for each in session.send("Performance.getMetrics")["metrics"]}
     moves_ms = []
     for move in range(_MOVES):
         # A threshold, one that a rule with five of them reads, and one that makes statistics stale.
@@ -87,6 +97,7 @@ def _measure(folder: Path, rows: int, stretches: int, visit: Visit) -> tuple[str
         f"{wrote_s:.1f}",
         f"{written.bytes / 1e6:.1f}",
         f"{opened_s:.2f}",
+        f"{metrics['ProcessTime']:.2f}",
         f"{statistics.median(moves_ms):.0f}",
         f"{max(moves_ms):.0f}",
     )

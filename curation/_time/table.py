@@ -11,7 +11,7 @@ from faceloom.curation._time.spans import Flags, Floats, Ints, gaps, shares
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 
 NOT_CHOSEN, REMOVED = "not_chosen", "removed"
-"""More reasons for ``unused`` time: only the best windows were taken, or the sample has left the dataset."""
+"""More reasons for ``unused`` time: only the best windows were taken, or a repack has left it out."""
 
 COLUMNS = [
     *("clip_id", "dataset", "source_key", "t0_s", "t1_s", "of_clip", "outcome", "rule", "value", "threshold", "error"),
@@ -109,7 +109,8 @@ def _derived(rows: pa.Table, window_frames: int, first_windows: Spans) -> list[p
     lost = _verdicts(rest)
     lost |= {
         "outcome": pc.if_else(kept[of], "unused", lost["outcome"]),
-        "rule": pc.if_else(kept[of], NOT_CHOSEN, lost["rule"]),
+        # Every second of a clip with a lane was tried, so it has lost its stretches in a repack.
+        "rule": pc.if_else(kept[of], pc.if_else(pc.is_valid(rest["lane"]), REMOVED, NOT_CHOSEN), lost["rule"]),
     }
     faceless = _flags(pc.equal(rest["rule"], "no_face")) | np.isnan(_floats(rest["face_height_px"]))
     windows = {"clip_id": further["of_clip"], "t0_s": starts_s, "t1_s": ends_s}
@@ -146,9 +147,9 @@ def _first_windows(
     starts_s, ends_s = np.array([*known.values(), (np.nan, np.nan)])[at].T
     # A span that is not in its clip has the times of a container that does not begin at 0.
     read = (starts_s >= t0_s - frame_s) & (ends_s <= t1_s + 2 * frame_s)
-    from_s[read], to_s[read] = np.maximum(starts_s, t0_s)[read], np.minimum(ends_s, t1_s)[read]
-    guessed[read] = False
-    return from_s, to_s, guessed
+    from_s[read], to_s[read], guessed[read] = starts_s[read], ends_s[read], False
+    # Less than a frame is no stretch.
+    return np.where(from_s < t0_s + frame_s, t0_s, from_s), np.where(to_s > t1_s - frame_s, t1_s, to_s), guessed
 
 
 _VERDICT = ["outcome", "rule", "error", "value", "threshold"]

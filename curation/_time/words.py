@@ -14,7 +14,7 @@ LABELS = {
     LEFTOVER: "too short for another sample",
     LIMIT: "over your limit on samples",
     NOT_CHOSEN: "outside the chosen windows",
-    REMOVED: "sample was removed",
+    REMOVED: "left out of this dataset",
     TAKEN_DOWN: "taken down",
     TO_RECOMPUTE: "to be curated again",
     "duplicate": "copy of another file",
@@ -62,9 +62,9 @@ _UNUSED = {
     LEFTOVER: "breaks no rule, but is too short for another sample",
     LIMIT: "passes, but window.most or window.per_minute allows no more samples",
     NOT_CHOSEN: "only the best windows of this clip were taken; window.tile=true tries every second",
-    REMOVED: "was kept, but its sample is no longer in this dataset",
+    REMOVED: "has no sample in this dataset, which was made from another one",
     TAKEN_DOWN: "this person was taken down",
-    TO_RECOMPUTE: "had a sample, and must be curated again under the new thresholds",
+    TO_RECOMPUTE: "the thresholds were changed, so its clip must be curated again",
 }
 
 

@@ -42,9 +42,11 @@ class TimeAfter:
             yield f"rules that are now looser rejected {amount(lost_s, lost_s)}; a new run may keep some of it"
 
 
-def time_after(dataset: Path, ledger: pa.Table, result: WhatIf) -> TimeAfter:
-    """The effect of ``result``, which was computed from the ``ledger`` of ``dataset``."""
+def time_after(dataset: Path, ledger: pa.Table, result: WhatIf) -> TimeAfter | None:
+    """The effect of ``result``, which was computed from the ``ledger`` of ``dataset``; None unless every second was tried."""
     was = recorded_config(DatasetRecord.load(dataset).config)
+    if not (was.window.tile or was.character.each):
+        return None
     config, statistics = result.config or was, StatisticColumns(ledger, was)
     looser = {rule.name for rule in _looser_rules(statistics, was, config)}
     looser |= {

@@ -174,11 +174,12 @@ def what_if(
     time = time_after(dataset, ledger, result)
     if as_json:
         listed = moves_as_json(ledger, result, limit)
-        print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed, "time": time.as_json()})
+        of_time = {"time": time.as_json()} if time else {}
+        print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed, **of_time})
     else:
         for part in what_if_tables(result):
             text_console().print(part, highlight=False)
-        for line in time.lines():
+        for line in time.lines() if time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
         first = list(islice(moves_of(ledger, result), limit))
         if first:

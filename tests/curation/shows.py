@@ -19,7 +19,7 @@ def show(clip, *told):
             of_clip = clip.clip_id if rows else None
             rows.append(Decision(own, Kept(), of_clip=of_clip, window=len(rows), lane=lane))
             stretches.append(Stretch(*when, "kept", sample=own.clip_id, face=face))
-        elif what in ("leftover", "limit"):
+        elif what in ("leftover", "limit", "taken_down"):
             stretches.append(Stretch(*when, "unused", what, face=face))
         else:
             stretches.append(Stretch(*when, "rejected", what, 61.0, 45.0, face=face))

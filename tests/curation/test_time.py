@@ -75,6 +75,8 @@ def test_a_sample_that_failed_or_was_removed_or_decided_again_is_not_kept_time()
     )
     assert spent(stretches([first, failed, rejected])) == {"kept": 4, "Died": 4, "yaw": 4, "removed": 4}
     assert spent(stretches(show(TALK, (0, 0, 4, "kept"), (0, 4, 7, "kept"))[1:])) == {"kept": 3}
+    repacked = replace(first, stretches=None, statistics=PLAIN)
+    assert spent(stretches([repacked])) == {"kept": 4.0833, "removed": 15.9167}
 
 
 def test_rows_without_stretches_count_as_far_as_their_length_is_known():
@@ -184,7 +186,8 @@ def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert [amount(90, whole_s) for whole_s in (100, 1000, 20_000)] == ["90.0 s", "1.5 min", "0.03 h"]
 
 
-def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run):
+def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run, monkeypatch):
+    monkeypatch.setattr("tests.curation.ledgers.CONFIG", CurationConfig(window={"tile": True}))
     rows = show(TALK, (0, 0, 4, "kept"), (1, 2, 6, "kept"), (0, 4, 9, "yaw"), (0, 9, 13, "kept"))
     rows = [
         replace(row, statistics=decided(yaw_p95_deg=yaw).statistics) for row, yaw in zip(rows, (5, 30, 5), strict=True)

@@ -22,6 +22,7 @@ from faceloom.curation.audit.page._stills import fair_parts, moments, read_still
 from faceloom.curation.audit.page.packing import pack_json
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
+from faceloom.shards._tracks import TAKEN_DOWN
 from faceloom.shards.dataset import DatasetRecord
 
 MOST_SOURCES = 20_000
@@ -142,8 +143,8 @@ def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:
     )
     paths = {(row["dataset"], row["source_key"]): row["path"] for row in names.to_pylist()}
     # A frame shows everybody in it, also a person who was taken down.
-    gone = pc.or_kleene(pc.equal(table["rule"], REMOVED), pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"])))
-    is_gone = pc.fill_null(gone, False).to_numpy()
+    gone = pc.is_in(table["rule"], pa.array([REMOVED, TAKEN_DOWN]))
+    is_gone = pc.or_(gone, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy()
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
         note = "samples of this source were removed, perhaps by a takedown" if is_gone[start:stop].any() else ""

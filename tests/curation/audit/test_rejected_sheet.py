@@ -18,6 +18,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.examine import FaceTools, Findings, Trace, examine
 from faceloom.errors import UserError
+from tests import videos
 
 CONFIG = CurationConfig.model_validate({"occlusion": {"hands": False}, "character": {"min_face_px": 20}})
 
@@ -112,3 +113,17 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
 def _column(rows: object, path: str) -> tuple[int, str, list[list[str]]]:
     names = rows.column_names  # type: ignore[attr-defined]
     return names.index("path"), "path", [[path]]
+
+
+def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, tools, tmp_path, monkeypatch):
+    frames = np.concatenate([np.zeros_like(man[:24]), man[:96:2]])
+    frames[:24] = frames[24]
+    frames[:24, 10:130, 30:150] = frames[-20:, 10:130, 30:150] = 90  # no face at first and at last, in the same shot
+    clip = Clip("set", "a.mp4", str(videos.write(tmp_path / "a.mp4", frames, rate=12)), single_shot=True)
+    config = CurationConfig.model_validate(
+        {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 100}}
+    )
+    monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
+    found = rejected_sheet._look(vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]})
+    assert found.note.startswith("height of the face")
+    assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)

@@ -129,9 +129,10 @@ def test_a_stretch_without_a_frame_has_the_command_that_shows_it(visit, dataset,
     assert "no decided clip with this id or source key" in error
 
 
-@pytest.mark.parametrize("left", [0, 1])
+@pytest.mark.parametrize("left", [0, 1, 2])
 def test_a_source_that_lost_samples_has_no_frames_of_whoever_was_taken_down(visit, talk, tmp_path, left):
-    write_whole_dataset(tmp_path / "set", [[show(talk, (0, 0, 8, "kept"), (1, 0, 8, "kept"))[left]]])
+    rows = [*show(talk, (0, 0, 8, "kept"), (1, 0, 8, "kept")), *show(talk, (0, 0, 8, "kept"), (1, 0, 8, "taken_down"))]
+    write_whole_dataset(tmp_path / "set", [[rows[left]]])
     page = opened(visit, tmp_path / "set")
     assert "perhaps by a takedown" in page.locator(".viewer .gone").inner_text()
     assert '"pictures":[]' in (tmp_path / "audit.html").read_text()
