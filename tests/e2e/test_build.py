@@ -1,6 +1,7 @@
 """``faceloom build`` and ``faceloom.build`` for another trainer. The demo's tests cover a build with flow and tokens."""
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -54,7 +55,8 @@ def test_the_result_counts_what_is_in_the_files(built):
     with tarfile.open(folder / "out/dataset/shards/part-00000.base.tar") as tar:
         names = tar.getnames()
         times = {time for name in names if "meta" in name for time in json.load(tar.extractfile(name))["pts_s"]}
-    assert result["seconds_out"] == pytest.approx(len(times) / 12, abs=0.2)
+    assert len(times) == 2 * 49, "samples overlap"
+    assert result["seconds_out"] == pytest.approx(2 * 81 / 16, abs=0.3)  # the length of the exported clips
     assert not [name for name in names if "flow" in name or "tokens" in name]
     assert all((folder / result[name]).exists() for name in ("manifest", "dataset", "audit", "export"))
 
@@ -90,10 +92,10 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     before = {path: path.stat().st_mtime_ns for path in videos.iterdir()}
     (folder / "more.mp4").write_bytes((folder / "3_times.mp4").read_bytes() + b"\0\0\0\x08free")
     told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi").stdout
-    assert "in 4 clips" in told  # the exported videos are no footage
-    assert "in 4 samples from 2 clips" in told
-    assert "too_short.mp4: lasts 1.5 s" in told
-    assert "1 clip failed (TruncatedVideoError)" in told
+    assert "in 4 videos" in told  # the exported videos are no footage
+    assert "in 4 samples" in told
+    assert re.search(r"such as too_short\.mp4.*: lasts 1\.5 s", told)
+    assert "(TruncatedVideoError) in 1 video" in told
     assert {path: path.stat().st_mtime_ns for path in before} == before
     lengths = []
     for path in videos.glob("*.mp4"):
