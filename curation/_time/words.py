@@ -87,10 +87,10 @@ def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
 
 
 def amount(seconds: float, whole_s: float) -> str:
-    """``seconds`` in the unit that suits ``whole_s``, so that the parts of a whole can be compared."""
-    if whole_s >= 3 * 3600:
+    """``seconds`` in the unit that suits ``whole_s``, so that its parts can be compared; unless they would vanish there."""
+    if whole_s >= 3 * 3600 and seconds >= 36:
         return f"{seconds / 3600:,.2f} h"
-    return f"{seconds / 60:,.1f} min" if whole_s >= 180 else f"{seconds:.1f} s"
+    return f"{seconds / 60:,.1f} min" if whole_s >= 180 and seconds >= 6 else f"{seconds:.1f} s"
 
 
 def clock(time_s: float) -> str:

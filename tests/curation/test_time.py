@@ -184,6 +184,7 @@ def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert {rule.name for rule in RULES} <= LABELS.keys()
     assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
     assert [amount(90, whole_s) for whole_s in (100, 1000, 20_000)] == ["90.0 s", "1.5 min", "0.03 h"]
+    assert amount(4, 20_000) == "4.0 s"
 
 
 def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run, monkeypatch):

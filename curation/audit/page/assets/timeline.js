@@ -10,9 +10,9 @@ function clock(seconds, decimals = 1) {
   return `${minutes < 60 ? minutes : `${Math.floor(minutes / 60)}:${String(minutes % 60).padStart(2, "0")}`}:${rest}`;
 }
 
-// A duration in the unit that suits the whole that it is part of.
+// A duration in the unit that suits the whole that it is part of, unless it would vanish there.
 function amount(seconds, total = seconds) {
-  const [unit, size, digits] = total >= 3 * 3600 ? ["h", 3600, 2] : total >= 180 ? ["min", 60, 1] : ["s", 1, 1];
+  const [unit, size, digits] = total >= 3 * 3600 && seconds >= 36 ? ["h", 3600, 2] : total >= 180 && seconds >= 6 ? ["min", 60, 1] : ["s", 1, 1];
   return `${(seconds / size).toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits })} ${unit}`;
 }
 
