@@ -10,11 +10,15 @@ Faces are tracked once. Their lips and audio are then mixed into dialogues of 30
 - `mouthing`: whoever is not heard goes on moving the lips, as in their own video.
 - `offset`: a dialogue whose audio is 400 ms early.
 - `overlap`: a dialogue in which the listener joins in for 2 to 4 s of each long turn, 6 dB softer to 3 dB louder.
+- `dubbed`: one person who talks all the time, with the audio of another. It is only in the second table.
 
 Windows last 4 s, and begin every second. Roles are scored where one person has all the speech of a window, which lasts at
 least 1 s. An overlap counts where both people have the floor for 2 s of a window, pauses included, and is found if
 `speaker_overlap_s` is above the limit of `faceloom build`. A clean window has the person's own voice alone, and is lost if
 it breaks either limit.
+
+The second table has the share of the windows in a person's own turns that pass all rules on audio of `build --for ltx2`,
+and the share that would pass its limits on statistics of the whole shot. These windows do not overlap.
 
 `--conversations` are real videos of several people, whose windows are listed. `--cache` keeps the tracked faces.
 """
@@ -22,26 +26,34 @@ it breaks either limit.
 import argparse
 import itertools
 import pickle
+import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import cv2
 import numpy as np
+from scipy.io import wavfile
 
 from bench.sync import Video, read
+from faceloom.building._request import Request
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._own import Ready
 from faceloom.curation.measure._roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
-from faceloom.curation.measure._speaker import judged
+from faceloom.curation.measure._speaker import Speaker, judged
 from faceloom.curation.measure._turns import Turns
 from faceloom.curation.measure._voices import Lips
 from faceloom.curation.measure.lip_sync import LipSync
+from faceloom.curation.measure.sound import SoundTools
 from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.measure.view import SOUND_RATE
+from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
+from faceloom.curation.rules.table import first_failure
 from faceloom.curation.workers import FaceWork
 from faceloom.weights.models import model_path
 
@@ -85,6 +97,10 @@ def main() -> None:
             length_s += 2 * LENGTH_S
         print(row(kind, counts), flush=True)
     print(f"{(time.process_time() - began) / length_s:.3f} CPU seconds for a second of one person")
+    print(f"{'':<12}{'windows':>8}{'pass':>7}{'by the shot':>13}")
+    for kind in ("dialogue", "off screen", "mouthing", "offset", "dubbed"):
+        windows = list(passing(kind, mixtures(kind, talkers, listeners), finder))
+        print("{:<12}{:8}{:7.0%}{:13.0%}".format(kind, len(windows), *np.mean(windows, axis=0)), flush=True)
     for path in args.conversations:
         print_conversation(path)
 
@@ -106,6 +122,8 @@ def mixtures(kind: str, talkers: Sequence[Video], listeners: Sequence[Video]) ->
     random, fit = np.random.default_rng(0), LipSync.read()
     for pair in itertools.combinations(talkers, 2):
         floor, gains = _floor(random, overlaps=kind == "overlap")
+        if kind == "dubbed":
+            floor, gains = np.ones_like(floor), np.ones_like(gains) * [[0], [1]]
         lips, sound, heard = [], np.zeros(LENGTH_S * SOUND_RATE, np.float32), []
         for video, has_floor, gain in zip(pair, floor, gains, strict=True):
             # People in one picture share their delay. Only the montage keeps those of the videos.
@@ -166,6 +184,32 @@ def score(mixture: Mixture, both_seen: bool, finder: SpeechFinder) -> Counter[st
                 columns = {LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]}
                 counts.update(clean=1, lost=other_voice(columns) is not None)
     return counts
+
+
+def passing(kind: str, made: Iterable[Mixture], finder: SpeechFinder) -> Iterator[tuple[bool, bool]]:
+    """For each window in a person's own turn, whether it passes the rules of `build`, and the same by the whole shot."""
+    with tempfile.TemporaryDirectory() as folder:
+        request, file = Request(Path(folder), Path(folder), "ltx2"), Path(folder) / "sound.wav"
+        config = request.settings(request.target_settings())
+        tools = SoundTools(finder, LipSync.read())
+        by_turn, by_shot = (
+            Ready(config.sound.model_copy(update={"own_turns": each}).using(tools)) for each in (True, False)
+        )
+        speaker = Ready(Speaker().using(finder), "speaker_")
+        probed: Any = SimpleNamespace(path=str(file), joined=False, has_audio=True)
+        unused: Any = None  # there are no pictures, and the lips are known
+        for mixture in made:
+            wavfile.write(file, SOUND_RATE, mixture.sound)
+            shots = [Shot(probed, lips.times_s, FPS, unused, unused, {"_lips": lips.shape}) for lips in mixture.lips]
+            for own, start in itertools.product(
+                range(1 if kind == "dubbed" else 2), range(0, len(TIMES_S), FPS * WINDOW_S)
+            ):
+                frames = np.arange(start, start + FPS * WINDOW_S)
+                if frames[-1] < len(TIMES_S) and mixture.floor[own, frames].all():
+                    others = [] if kind in ("off screen", "dubbed") else [shots[1 - own]]
+                    window = SourceWindow(shots[own], start, unused, frames, unused, unused, others=others)
+                    found = by_turn(window) | speaker(window), by_shot(window)
+                    yield first_failure(found[0], config) is None, first_failure(found[1], config) is None
 
 
 def row(kind: str, counts: Counter[str]) -> str:

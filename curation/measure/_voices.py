@@ -28,20 +28,22 @@ MOMENT_S = _STEPS / STEPS_PER_S
 
 _REST, _MOUTHING, _SECOND, _MAIN = range(4)
 _MOST_OTHERS = 3  # the states of all people multiply
+_DOUBT = 0.25  # the probability from which on two moving mouths count as two voices
 _GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
 
 # The match is a local correlation of lips and audio. It averages 0 for another person's voice.
 _MAIN_MATCH, _SECOND_MATCH = 1.0, 0.55
 _MATCH_VARIANCE = 0.5  # of its mean over a second
-_SLOW_STEPS, _LEAST_POWER = 45, 0.1
-_MOTION_STEPS = 25
+_SLOW_STEPS = 45  # on each side, for the mean that is taken away first
+_LEAST_POWER = 0.1  # keeps noise from being scaled up
 _TALK_CM, _MOST_CM = 0.024, 0.15  # the mean flutter of the lips that tells talk from rest, and the most that counts
 # All that follows is in nats, or nats per second.
 _MOTION, _MOST_MOTION = 6.0, (-7.0, 7.0)  # for each factor e in the flutter
-_MOUTHING_COST, _SECOND_COST, _UNSEEN_COST = 0.1, 0.1, 1.0
+_SECOND_COST, _UNSEEN_COST = 0.05, 1.0  # of a second voice, and of speech that comes from nobody in the picture
 _FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
-_CHANGES = np.array([[0, 0.001, 0.03, 0.03], [0.003, 0, 0.001, 0.02], [0.03, 0.001, 0, 0.03], [0.03, 0.02, 0.03, 0]])
-"""How likely a person goes from the state of a row to that of a column within a moment."""
+_CHANGES = np.array([[0, 3e-5, 0.03, 0.03], [2e-4, 0, 5e-4, 0.02], [0.03, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
+"""How likely a person goes from the state of a row to that of a column within a moment. Lips that
+begin to move as in talk nearly always make a sound."""
 
 
 class Lips(NamedTuple):
@@ -77,8 +79,11 @@ def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: 
     states, likely = _posterior(motion, match, speech)
     voiced = states >= _SECOND
     mine, theirs = voiced[:, 0], voiced[:, 1:].any(axis=1)
-    kinds = mine, ~mine & (theirs | (states[:, 0] == _REST)), mine & theirs
-    return Voices(speech > 0.5, motion[0] > 0, *((likely @ kind > 0.5) & (speech > 0.5) for kind in kinds))
+    moving, spoken = states != _REST, speech > 0.5
+    # The softer of two voices hardly matches its lips. So if two mouths move, a doubt is enough.
+    overlap = (likely @ (moving[:, 0] & moving[:, 1:].any(axis=1)) > 0.5) & (likely @ (mine & theirs) > _DOUBT)
+    listening = (likely @ (~mine & (theirs | ~moving[:, 0])) > 0.5) & ~overlap
+    return Voices(spoken, motion[0] > 0, spoken & (likely @ mine > 0.5), spoken & listening, spoken & overlap)
 
 
 @cache
@@ -100,7 +105,7 @@ def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray
     # In talk the lips open and close several times a second. A running median follows a smile or a yawn, but not that.
     gap = np.interp(at_s, times_s, shape[:, 0])
     flutter = np.minimum(np.abs(gap - np.median(_around(gap, STEPS_PER_S // 4 + 1), axis=-1)), _MOST_CM)
-    usual = _around(flutter, _MOTION_STEPS).mean(axis=-1)
+    usual = _around(flutter, STEPS_PER_S // 2).mean(axis=-1)
     motion = np.where(known, np.clip(_MOTION * np.log(usual / _TALK_CM + 1e-6), *_MOST_MOTION), _MOST_MOTION[0])
 
     r = _fit().correlations
@@ -134,7 +139,7 @@ def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tup
     each = np.stack(
         [
             np.zeros_like(motion),
-            talks - _MOUTHING_COST,
+            talks,
             talks + _for_voice(match, _SECOND_MATCH) - _SECOND_COST,
             talks + _for_voice(match, _MAIN_MATCH),
         ]

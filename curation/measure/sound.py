@@ -33,6 +33,7 @@ SYNCNET_KEY = "sound.syncnet"
 
 _COMPARED_S = 16.0  # of a shot's lips and sound; more takes longer and is hardly surer
 _LEAST_SPEECH, _LEAST_FOUND = 0.5, 0.9  # shares of that time without which lips and sound are not compared
+_LEAST_SPEECH_OF_TURN = 0.3  # a turn includes the pauses around it
 _STILL_CM = 0.2  # by which the gap between still lips changes within a second; 2 % of talkers' speech stays below it
 
 
@@ -199,7 +200,7 @@ def _turn_statistics(window: SourceWindow, tools: SoundTools) -> dict[str, float
     if shared:
         return speech
     still = {"still_lips_share": float((heard.speech & heard.still)[frames].mean())}
-    return speech | still | _sync(shot, heard, window_s, turn_s, tools)
+    return speech | still | _sync(shot, heard, window_s, turn_s, tools, _LEAST_SPEECH_OF_TURN)
 
 
 @dataclass(frozen=True, eq=False)
@@ -247,7 +248,12 @@ def _still(shot: Shot, gap: np.ndarray, frames: int) -> np.ndarray:
 
 
 def _sync(
-    shot: Shot, heard: _Heard, window_s: tuple[float, float], within_s: tuple[float, float], tools: SoundTools
+    shot: Shot,
+    heard: _Heard,
+    window_s: tuple[float, float],
+    within_s: tuple[float, float],
+    tools: SoundTools,
+    least_speech: float = _LEAST_SPEECH,
 ) -> dict[str, float]:
     """The delay between lips and audio in up to :data:`_COMPARED_S` of the times ``within_s``, around ``window_s``."""
     times_s, probed = shot.times_s, shot.probed
@@ -257,7 +263,7 @@ def _sync(
     speech = heard.speech[round((start_s - times_s[0]) / FRAME_S) : round((stop_s - times_s[0]) / FRAME_S)]
     compared = (start_s <= times_s) & (times_s < stop_s)
     found = np.isfinite(heard.lips[compared]).all(axis=1)
-    if speech.mean() < _LEAST_SPEECH or found.mean() < _LEAST_FOUND:
+    if speech.mean() < least_speech or found.mean() < _LEAST_FOUND:
         return {}
     sound = read_sound(probed.path, start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
     if sound is None:

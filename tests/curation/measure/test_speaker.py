@@ -1,0 +1,165 @@
+"""Who speaks, in dialogues of made-up talkers, and what follows from it for rules, transcripts and exports."""
+
+import itertools
+from types import SimpleNamespace
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+
+from faceloom.building._request import Request
+from faceloom.curation.exports.cutting import ClipCutter
+from faceloom.curation.exports.plan import prepare
+from faceloom.curation.footage.video import probe
+from faceloom.curation.measure._own import Ready
+from faceloom.curation.measure._roles import LISTENS, OVERLAPS
+from faceloom.curation.measure._speaker import Speaker
+from faceloom.curation.measure._transcript import Transcription
+from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
+from faceloom.curation.rules.table import first_failure
+from faceloom.errors import UserError
+from faceloom.landmarks.record import LandmarkRecord
+from faceloom.shards.dataset import ledger_path
+from faceloom.storage.transfers import StorageConfig
+from tests.curation.ledgers import decided, write_whole_dataset
+from tests.curation.steps.test_sound import HEIGHT, POSE, TOOLS, WIDTH, face, video
+from tests.curation.talkers import FPS, Talker, talker
+from tests.landmarks.synthetic import CANONICAL
+
+SPEAKER = Ready(Speaker().using(TOOLS.speech), "speaker_")
+REST = np.array([0.1, 5, 11])
+
+
+def person(seed, *turns, delay_ms=0, mouthing=False):
+    """20 s of somebody who is heard in ``turns``. In between, the lips rest but for a smile, or go on moving."""
+    whole = talker(20, delay_ms, seed)
+
+    def within(at_s):
+        return np.any([(start <= at_s) & (at_s < stop) for start, stop in [(0, 0), *turns]], axis=0)
+
+    smile = REST + np.clip(np.sin(whole.times_s * 1.5), 0, 0.6)[:, None] * [1.5, 2, 0.5]
+    lips = whole.lips if mouthing else np.where(within(whole.times_s - delay_ms / 1000)[:, None], whole.lips, smile)
+    return Talker(lips, whole.times_s, whole.sound * within(np.arange(whole.sound.shape[1]) / SOUND_RATE))
+
+
+def scene(folder, seen, unseen=(), audio=True):
+    """A function that gives the window of one of the people who are ``seen``, from a time on."""
+    sound = sum(each.sound for each in (*seen, *unseen)) if audio else None
+    probed, shots = probe(str(video(folder / "x.mp4", seen[0], sound))), []
+    for each in seen:
+        count, points = len(each.lips), np.stack([*map(face, each.lips)]).astype(np.float32)
+        found = np.isfinite(each.lips).all(axis=1)
+        record = LandmarkRecord(
+            points, np.zeros((count, 52), np.float32), np.tile(POSE, (count, 1, 1)), found, WIDTH, HEIGHT
+        )
+        shots.append(Shot(probed, each.times_s, FPS, record, CANONICAL))
+
+    def window(who, start_s):
+        others = [shot for shot in shots if shot is not shots[who]]
+        return SourceWindow(shots[who], round(start_s * FPS), None, np.arange(48), None, None, others=others)
+
+    return window
+
+
+def role(window):
+    return SPEAKER.results(window)[1].get("speaker_role")
+
+
+@pytest.fixture(scope="module")
+def broken(tmp_path_factory):
+    """The rule of ``build --for ltx2`` that a window breaks."""
+    folder = tmp_path_factory.mktemp("build")
+    request = Request(folder, folder, "ltx2")
+    config = request.settings(request.target_settings())
+
+    def broken(window):
+        found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
+        return found and found.rule
+
+    return broken
+
+
+@pytest.mark.parametrize("mouthing", [False, True])
+def test_roles_alternate_in_one_shot_and_only_own_turns_pass(tmp_path, broken, mouthing):
+    window = scene(tmp_path, [person(0, (0, 5), (11, 20), mouthing=mouthing), person(1, (5, 11), mouthing=mouthing)])
+    for who, (start_s, speaker) in itertools.product((0, 1), [(0.5, 0), (6, 1), (11.5, 0), (16, 0)]):
+        expected = ("speaking", None) if who == speaker else ("listening", "speaker_listens")
+        assert (role(window(who, start_s)), broken(window(who, start_s))) == expected
+    assert (role(window(0, 3)), broken(window(0, 3))) == (None, "speaker_listens")
+
+
+def test_two_seconds_of_a_second_voice_are_found(tmp_path, broken):
+    window = scene(tmp_path, [person(0, (0, 20)), person(1, (11, 13))])
+    assert SPEAKER(window(0, 10))["speaker_overlap_s"] == pytest.approx(2, abs=0.7)
+    assert [broken(window(0, start_s)) for start_s in (5, 10, 15)] == [None, "speaker_overlap", None]
+
+
+def test_a_voice_off_screen_and_silence(tmp_path, broken):
+    window = scene(tmp_path, [person(0, (0, 6))], [person(1, (6, 14))])
+    assert [role(window(0, start_s)) for start_s in (1, 8, 15)] == ["speaking", "listening", "silent"]
+    assert [broken(window(0, start_s)) for start_s in (1, 8)] == [None, "speaker_listens"]
+
+
+def test_audio_that_is_out_of_sync_is_rejected_but_makes_no_listener(tmp_path, broken):
+    window = scene(tmp_path, [person(0, (0, 10), delay_ms=400), person(1, (10, 20), delay_ms=400)])
+    assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", "out_of_sync")
+
+
+def test_dubbing_is_rejected_but_makes_no_listener(tmp_path, broken):
+    window = scene(tmp_path, [person(0, mouthing=True)], [person(1, (0, 20))])
+    for start_s in (0, 8, 16):
+        assert broken(window(0, start_s)) == "voice"
+        assert role(window(0, start_s)) != "listening"
+
+
+def test_nothing_is_judged_without_audio_and_a_lost_face_does_not_speak(tmp_path):
+    assert SPEAKER.results(scene(tmp_path, [person(0, (0, 20))], audio=False)(0, 0)) == ({}, {})
+    lost = person(1)._replace(lips=np.full((240, 3), np.nan))
+    window = scene(tmp_path, [person(0, (0, 20)), lost])(0, 8)
+    assert (role(window), SPEAKER(window)["speaker_overlap_s"]) == ("speaking", 0)
+
+
+def test_a_stored_sample_is_judged_by_itself():
+    def stored(seen, heard):
+        points = np.stack([*map(face, seen.lips[:49])])[..., :2] * [WIDTH, HEIGHT]
+        points[:, [33, 263]] = [[260, 200], [360, 200]]
+        return SimpleNamespace(length=49, fps=FPS, audio=lambda: heard.sound[0, :65_000], landmarks=lambda _: points)
+
+    speaking = person(0, (0, 20))
+    assert (role(stored(speaking, speaking)), role(stored(person(1), speaking))) == ("speaking", "listening")
+    assert "speaker_overlap_s" not in SPEAKER(stored(speaking, speaking))
+
+
+def test_whisper_does_not_hear_a_listener(tmp_path):
+    window = scene(tmp_path, [person(0)], [person(1, (0, 20))])(0, 5)
+    SPEAKER(window)
+    assert set(Transcription()(window).values()) == {None}  # it is not even loaded
+
+
+def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
+    dataset = tmp_path / "dataset"
+    write_whole_dataset(dataset, [[decided(number) for number in range(4)]])
+    ledger = pq.read_table(ledger_path(dataset, 0)).append_column("speaker_listening_s", [[0.4, 3.0, 0.0, None]])
+    pq.write_table(ledger.append_column("speaker_overlap_s", [[0.0, 0.0, 2.0, None]]), ledger_path(dataset, 0))
+
+    def clips(target, out, **options):
+        plan = prepare(dataset, tmp_path / out, target, None, "a person", **options)
+        ((_, kept),) = plan.blocks_left()
+        return plan, kept
+
+    plan, kept = clips("ltx2", "own")
+    assert [clip.unfit for clip in kept] == [None, LISTENS, OVERLAPS, None]
+    cutter = ClipCutter(str(dataset), str(plan.out), plan.target, plan.record.frames, StorageConfig())
+    assert cutter.cut(kept[1])[0].unfit == LISTENS
+    for _, kept in (clips("musubi", "pictures"), clips("ltx2", "all", other_voices=True)):
+        assert [clip.unfit for clip in kept] == [None] * 4
+    with pytest.raises(UserError, match=r"holds another export: .* without --other-voices"):
+        clips("ltx2", "own", other_voices=True)
+
+
+def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
+    def limit(target, **options):
+        request = Request(tmp_path, tmp_path, target, **options)
+        return request.settings(request.target_settings()).measures["speaker"]["max_overlap_s"]
+
+    assert [limit(None), limit("musubi"), limit("ltx2"), limit("ltx2", other_voices=True)] == [None, None, 0.7, None]
