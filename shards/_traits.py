@@ -49,7 +49,8 @@ class Category:
     @classmethod
     def of(cls, values: pa.Array | pa.ChunkedArray) -> "Category":
         """The category of these texts; null is :data:`UNKNOWN`."""
-        encoded = pc.dictionary_encode(pa.chunked_array([values]).combine_chunks().fill_null(UNKNOWN))
+        texts = values if isinstance(values, pa.ChunkedArray) else pa.chunked_array([values])
+        encoded = pc.dictionary_encode(texts.combine_chunks().fill_null(UNKNOWN))
         return cls(encoded.indices.to_numpy(), encoded.dictionary)
 
 
