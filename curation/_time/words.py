@@ -82,15 +82,18 @@ def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
     outcome, rule = stretch["outcome"], stretch["rule"]
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # a rule of another version
-            return in_words(rule, stretch["value"], stretch["threshold"], config)
+            words = in_words(rule, stretch["value"], stretch["threshold"], config)
+            # Nobody has looked for a face in a shot that is too short for a lane.
+            unseen = rule == "shot_too_short" and stretch["lane"] is None and stretch["face"] is None
+            return words.replace("the face can be followed", "the picture lasts") if unseen else words
     return _UNUSED.get(rule, rule) if outcome == "unused" else label(outcome, rule)
 
 
 def amount(seconds: float, whole_s: float) -> str:
     """``seconds`` in the unit that suits ``whole_s``, so that its parts can be compared; unless they would vanish there."""
-    if whole_s >= 3 * 3600 and seconds >= 36:
+    if whole_s >= 3 * 3600 and seconds >= 360:
         return f"{seconds / 3600:,.2f} h"
-    return f"{seconds / 60:,.1f} min" if whole_s >= 180 and seconds >= 6 else f"{seconds:.1f} s"
+    return f"{seconds / 60:,.1f} min" if whole_s >= 180 and seconds >= 60 else f"{seconds:.1f} s"
 
 
 def clock(time_s: float) -> str:

@@ -183,7 +183,7 @@ def test_explain_lists_the_stretches_of_a_clip(built, run, monkeypatch):
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert {rule.name for rule in RULES} <= LABELS.keys()
     assert [clock(time_s) for time_s in (0, 59.97, 3725.5)] == ["0:00.0", "1:00.0", "1:02:05.5"]
-    assert [amount(90, whole_s) for whole_s in (100, 1000, 20_000)] == ["90.0 s", "1.5 min", "0.03 h"]
+    assert [amount(900, whole_s) for whole_s in (100, 1000, 20_000)] == ["900.0 s", "15.0 min", "0.25 h"]
     assert amount(4, 20_000) == "4.0 s"
 
 

@@ -12,7 +12,7 @@ function clock(seconds, decimals = 1) {
 
 // A duration in the unit that suits the whole that it is part of, unless it would vanish there.
 function amount(seconds, total = seconds) {
-  const [unit, size, digits] = total >= 3 * 3600 && seconds >= 36 ? ["h", 3600, 2] : total >= 180 && seconds >= 6 ? ["min", 60, 1] : ["s", 1, 1];
+  const [unit, size, digits] = total >= 3 * 3600 && seconds >= 360 ? ["h", 3600, 2] : total >= 180 && seconds >= 60 ? ["min", 60, 1] : ["s", 1, 1];
   return `${(seconds / size).toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits })} ${unit}`;
 }
 
