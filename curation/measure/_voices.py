@@ -28,7 +28,7 @@ MOMENT_S = _STEPS / STEPS_PER_S
 
 _REST, _MOUTHING, _SECOND, _MAIN = range(4)
 _MOST_OTHERS = 3  # the states of all people multiply
-_DOUBT = 0.25  # the probability from which on two moving mouths count as two voices
+_DOUBT = 0.05  # the probability from which on two moving mouths count as two voices
 _GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
 
 # The match is a local correlation of lips and audio. It averages 0 for another person's voice.
