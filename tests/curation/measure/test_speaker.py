@@ -79,13 +79,18 @@ def broken(tmp_path_factory):
     return broken
 
 
-@pytest.mark.parametrize("mouthing", [False, True])
-def test_roles_alternate_in_one_shot_and_only_own_turns_pass(tmp_path, broken, mouthing):
-    window = scene(tmp_path, [person(0, (0, 5), (11, 20), mouthing=mouthing), person(1, (5, 11), mouthing=mouthing)])
+def test_roles_alternate_in_one_shot_and_only_own_turns_pass(tmp_path, broken):
+    window = scene(tmp_path, [person(0, (0, 5), (11, 20)), person(1, (5, 11))])
     for who, (start_s, speaker) in itertools.product((0, 1), [(0.5, 0), (6, 1), (11.5, 0), (16, 0)]):
         expected = ("speaking", None) if who == speaker else ("listening", "speaker_listens")
         assert (role(window(who, start_s)), broken(window(who, start_s))) == expected
     assert (role(window(0, 3)), broken(window(0, 3))) == (None, "speaker_listens")
+
+
+def test_of_two_people_whose_lips_move_the_better_match_speaks(tmp_path):
+    window = scene(tmp_path, [person(0, (0, 10), mouthing=True), person(1, (10, 20), mouthing=True)])
+    assert (role(window(0, 3)), role(window(1, 13))) == ("speaking", "speaking")
+    assert {role(window(1, 3)), role(window(0, 13))} - {None} == {"listening"}
 
 
 def test_two_seconds_of_a_second_voice_are_found(tmp_path, broken):
