@@ -86,7 +86,7 @@ def programmes(videos: Path, folder: Path, count: int, minutes: float) -> dict[s
     talkers = talkers_of(list_videos(videos))
     if len(talkers) < 3:
         raise SystemExit(f"error: {videos} has {len(talkers)} videos of one person who talks for 8 s; three are needed")
-    console.print("talkers:", *(Path(talker.path).name for talker in talkers))
+    console.print("talkers:", *(f"{Path(each.path).name} ({len(each.cuts_s)} faint cuts)" for each in talkers))
     truth = {f"programme_{seed}_{minutes:g}.mp4": plan(talkers, 60 * minutes, seed) for seed in range(count)}
     for name, shots in truth.items():
         if not (folder / name).exists():
@@ -125,7 +125,11 @@ def score(pieces: Sequence[Piece], truth: dict[str, list[Shot]]) -> list[str]:
         left, right = (
             int((x + nudge) * len(shot.talkers) / WIDTH) for x, nudge in zip(piece.columns, (0.01, -0.01), strict=True)
         )
-        if not shot.talkers or left != right or piece.last_s > shot.end_s - 0.01:
+        if (
+            not shot.talkers
+            or left != right
+            or any(piece.first_s < at_s - 0.02 < piece.last_s for at_s in shot.edges_s(left))
+        ):
             counts["faulty"] += 1
             continue
         first = round(piece.first_s * FPS)
@@ -146,7 +150,9 @@ def score(pieces: Sequence[Piece], truth: dict[str, list[Shot]]) -> list[str]:
 def _fitting(truth: dict[str, list[Shot]]) -> dict[tuple[str, int], list[int]]:
     """How many windows fit into each panel of each shot."""
     return {
-        (name, number): [int(shot.seconds * FPS) // FRAMES] * len(shot.talkers)
+        (name, number): [
+            int((np.diff(shot.edges_s(panel)) * FPS // FRAMES).sum()) for panel in range(len(shot.talkers))
+        ]
         for name, shots in truth.items()
         for number, shot in enumerate(shots)
     }

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import cv2
 import numpy as np
-from scenedetect import ContentDetector, detect
+from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.curation import Video
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
@@ -26,12 +26,16 @@ _FACE_SHARE = 0.27
 
 @dataclass(frozen=True)
 class Talker:
-    """One person who talks in ``path`` from ``start_s`` for ``seconds`` without a cut; ``face`` is x, y and height in px."""
+    """One person who talks in ``path`` from ``start_s`` for ``seconds``; ``face`` is x, y and height in px.
+
+    ``cuts_s``, counted from ``start_s``, are faint cuts that only PySceneDetect's more sensitive detector finds.
+    """
 
     path: str
     start_s: float
     seconds: float
     face: tuple[float, float, float]
+    cuts_s: tuple[float, ...]
 
 
 @dataclass(frozen=True)
@@ -48,6 +52,14 @@ class Shot:
     def end_s(self) -> float:
         """When the next shot begins."""
         return self.start_s + self.seconds
+
+    def edges_s(self, panel: int) -> list[float]:
+        """When a panel begins, has a cut of its own, and ends."""
+        return [
+            self.start_s,
+            *(self.start_s + cut for cut in self.talkers[panel].cuts_s if cut < self.seconds),
+            self.end_s,
+        ]
 
     def heard(self, time_s: float) -> int:
         """The panel whose voice is heard at a time of the programme."""
@@ -77,7 +89,9 @@ def talkers_of(videos: Sequence[Video]) -> list[Talker]:
         times_s = probed.pts_s[start:end]
         (face, *_) = finder.census(next(FrameReader(probed).frames([(start + end) // 2])))
         if (seconds := min(_MOST_S, float(times_s[-1] - times_s[0]))) >= _LEAST_S:
-            talkers.append(Talker(path, float(times_s[0]), seconds, (*face.box.centre, face.box.height)))
+            faint = (first.frame_num for first, _ in detect(path, AdaptiveDetector(min_content_val=10)))
+            cuts_s = tuple(float(probed.pts_s[cut] - times_s[0]) for cut in faint if start < cut < end)
+            talkers.append(Talker(path, float(times_s[0]), seconds, (*face.box.centre, face.box.height), cuts_s))
     return talkers
 
 

@@ -127,12 +127,17 @@ def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
     people: list[dict[int, Face]] = []
     for track in tracks:
         first = min(track)
-        before = [each for each in people if max(each) < first and each[max(each)].box.continues(track[first].box)]
+        before = [each for each in people if max(each) < first and _same_place(each[max(each)].box, track[first].box)]
         if before:
             max(before, key=max).update(track)
         else:
             people.append(dict(track))
     return sorted(people, key=lambda each: -sum(face.box.area * face.score for face in each.values()))
+
+
+def _same_place(before: Box, after: Box) -> bool:
+    """Also after a cut to a closer view that the picture hardly shows. Following the face then finds that cut."""
+    return before.continues(after) or before.holds(after.centre) or after.holds(before.centre)
 
 
 def _large(tracks: list[dict[int, Face]], size: tuple[int, int], config: CurationConfig) -> list[dict[int, Face]]:

@@ -101,6 +101,14 @@ def test_a_moment_that_breaks_a_rule_costs_only_the_windows_that_show_it(decide,
     assert all(min(last, 74 / 12) - max(first, 50 / 12) <= 0.3 * 4 + 0.1 for first, last in found)
 
 
+def test_a_cut_to_a_closer_view_that_the_picture_hardly_shows_costs_neither_side(decide, man, tmp_path):
+    near = talking(man, 4.25)
+    far = np.stack([np.pad(cv2.resize(frame, (88, 72)), ((20, 52), (42, 44), (0, 0)), mode="edge") for frame in near])
+    settings = "shots.min_content=255", "character.min_face_px=20", "crop.max_upscale=8", "quality.min_sharpness=0"
+    found = spans(decide(write(tmp_path, np.concatenate([far, near])), *settings))
+    assert np.array(found) == pytest.approx(np.array([(0, 4), (4.25, 8.25)]), abs=0.01)
+
+
 @pytest.fixture(scope="module")
 def split_screen(man, tmp_path_factory):
     """A narrow panel beside a wide one, so that a crop around the left face would reach across the seam at 130 px."""
