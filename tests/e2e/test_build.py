@@ -1,7 +1,6 @@
 """``faceloom build`` and ``faceloom.build`` for another trainer. The demo's tests cover a build with flow and tokens."""
 
 import json
-import re
 import shutil
 import subprocess
 import sys
@@ -94,7 +93,7 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi").stdout
     assert "in 4 videos" in told  # the exported videos are no footage
     assert "in 4 samples" in told
-    assert re.search(r"such as too_short\.mp4.*: lasts 1\.5 s", told)
+    assert "too_short.mp4: lasts 1 s (minimum 5 s)" in told
     assert "(TruncatedVideoError) in 1 video" in told
     assert {path: path.stat().st_mtime_ns for path in before} == before
     lengths = []
