@@ -259,7 +259,10 @@ def _batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.RecordBatch]]:
             columns = {field.name: as_meant(stored, field, place) for field in SCHEMA if field.name != "clip_id"}
             parts = (columns[name].to_pylist() for name in ("dataset", "source_key", "path", "t0_s", "t1_s"))
             boxes = columns["box"].to_pylist()
-            ids = [Clip(*part, box=box).clip_id for box, *part in zip(boxes, *parts, strict=True)]
+            ids = [
+                Clip(dataset, key, file, t0_s, t1_s, box=box).clip_id
+                for dataset, key, file, t0_s, t1_s, box in zip(*parts, boxes, strict=True)
+            ]
             arrays = [pa.array(ids) if name == "clip_id" else columns[name] for name in SCHEMA.names]
             yield stored, pa.RecordBatch.from_arrays(arrays, schema=SCHEMA)
             at += len(stored)

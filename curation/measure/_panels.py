@@ -12,6 +12,7 @@ from faceloom.landmarks.landmarker import Box, Region
 _BETWEEN, _ELSEWHERE = 0.45, 0.85
 _GUTTER = 0.03
 """Widest border between two panels, as a share of the frame's width. Its near edge may be faint."""
+_FLAT = 1.5  # largest deviation along a line of a border, in levels
 _RIM = 2  # lines of the shrunk picture that a seam smears
 
 
@@ -20,7 +21,7 @@ def panel_of(edges: InsetFinder, face: Box, others: Sequence[Box], content: Regi
 
     The picture is cut along the clearest seam, then the remaining part, until there is none.
     """
-    if edges._across is None or edges._along is None:
+    if edges._across is None or edges._along is None or edges._grey is None:
         return content
     scale = edges._scale
     # Row i of each says where line i is visible: columns first, then rows.
@@ -30,19 +31,25 @@ def panel_of(edges: InsetFinder, face: Box, others: Sequence[Box], content: Regi
     centres = np.array([box.centre for box in others]).reshape(-1, 2) * scale
     whole = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
     start = np.round(whole * scale).astype(int)
-    bounds = start.copy()
-    while seam := _clearest(lines, bounds, start, own, centres):
+    bounds, first = start.copy(), np.full((2, 2), np.nan)
+    while seam := _clearest(lines, bounds, first, own, centres):
         axis, at = seam
         side = int(at > own[axis].mean())
-        bounds[axis, side] = at + (-_RIM - 1 if side else _RIM)
+        first[axis, side] = np.nan_to_num(first[axis, side], nan=at)
+        # Beside a dark panel, only the far edge of a black border is seen.
+        across = (edges._grey.T if axis == 0 else edges._grey)[:, slice(*bounds[1 - axis])]
+        inwards = across[at - _RIM - 1 :: -1] if side else across[at + _RIM - 1 :]
+        border = int(np.cumprod(inwards[: int(_GUTTER * len(lines[0]))].std(axis=1) < _FLAT).sum())
+        border = min(border, int(np.abs(own[axis] - at).min()) - _RIM - 1)
+        bounds[axis, side] = at - _RIM - 1 - border if side else at + _RIM + border
     (x0, x1), (y0, y1) = np.where(bounds == start, whole, np.round(bounds / scale)).astype(int).tolist()
     return x0, y0, x1 - x0, y1 - y0
 
 
 def _clearest(
-    lines: list[np.ndarray], bounds: np.ndarray, start: np.ndarray, own: np.ndarray, centres: np.ndarray
+    lines: list[np.ndarray], bounds: np.ndarray, first: np.ndarray, own: np.ndarray, centres: np.ndarray
 ) -> tuple[int, int] | None:
-    """Axis and position of the clearest seam within ``bounds[2, 2]``, which were ``start`` before any cut."""
+    """Axis and position of the clearest seam within ``bounds[2, 2]``. ``first`` has the first cut on each side, or NaN."""
     inside = centres[((bounds[:, 0] < centres) & (centres < bounds[:, 1])).all(axis=1)]
     gutter, found = _GUTTER * len(lines[0]), []
     for axis in (0, 1):
@@ -52,7 +59,7 @@ def _clearest(
             continue
         support = lines[axis][at, slice(*bounds[1 - axis])].mean(axis=1)
         likely = ((at[:, None] - own[axis].mean()) * (inside[:, axis] - at[:, None]) > 0).any(axis=1)
-        for cut in bounds[axis][bounds[axis] != start[axis]]:
+        for cut in first[axis]:
             likely |= np.abs(at - cut) <= gutter
         support[support < np.where(likely, _BETWEEN, _ELSEWHERE)] = 0
         found.append((float(support.max()), axis, int(at[support.argmax()])))

@@ -99,7 +99,7 @@ def chosen_windows(lanes: list[Lane], config: CurationConfig) -> list[tuple[Lane
     """The windows that become samples, in the order of time. Where the user limits them, those that move most."""
     passed = [(lane, window) for lane in lanes for window in lane.tiling.windows]
     per_minute: Counter[int] = Counter()
-    chosen = []
+    chosen: list[tuple[Lane, Candidate]] = []
     for lane, window in sorted(passed, key=lambda each: -each[1].statistics["motion_score"]):
         minute = int(lane.time_s(window.start) // 60)
         if len(chosen) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):

@@ -223,7 +223,13 @@ def shards_export(
     The same command resumes an interrupted export. With --check, it looks for mistakes in any folder.
     """
     if check:
-        idle = {"--out": out, "--caption": caption, "--pairs": pairs, "--address": address, "--where": where}
+        idle: dict[str, object] = {
+            "--out": out,
+            "--caption": caption,
+            "--pairs": pairs,
+            "--address": address,
+            "--where": where,
+        }
         idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed}
         idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
         idle["--other-voices"] = other_voices or None

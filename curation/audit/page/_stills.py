@@ -95,7 +95,7 @@ def _read(asked: tuple[str, Sequence[float], float]) -> Stills:
         shown_s, wanted_s = probed.pts_s - probed.pts_s[0], np.array(times_s)
         wanted_s = wanted_s[wanted_s <= shown_s[-1] + 1 / (probed.fps or 1)]
         indices = np.searchsorted(shown_s, wanted_s + 1e-6, "right") - 1
-        seeks = np.flatnonzero(np.diff(wanted_s) > _SEEK_S) + 1 if probed.timed and not probed.joined else []
+        seeks = np.flatnonzero((np.diff(wanted_s) > _SEEK_S) & (probed.timed and not probed.joined)) + 1
         frames = chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks)))
         for time_s, frame in zip(wanted_s.tolist(), frames, strict=True):
             pictures[time_s] = _jpeg(frame)

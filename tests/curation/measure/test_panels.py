@@ -45,6 +45,13 @@ def test_each_face_of_a_video_call_gets_its_own_tile(gutter):
         assert inwards.max() <= 12
 
 
+def test_a_black_border_is_left_out_although_the_panel_beside_it_is_nearly_black_too():
+    picture = np.zeros((720, 1280, 3), np.uint8)
+    picture[:, :628] = room(0, 628, 720)
+    picture[200:400, 652:] = 40
+    assert 652 <= panel(picture, face(960, 300), face(320, 300))[0] <= 664
+
+
 def test_slides_beside_a_lone_speaker_are_another_panel_but_a_door_frame_is_not():
     picture = room(1, 1280, 720)
     picture[:480, 800:830] = 255
