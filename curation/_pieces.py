@@ -51,7 +51,7 @@ def pieces_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, flo
     """The pieces of a clip that lasts ``seconds``, each with its seconds. It stays whole if they are NaN or too many."""
     if not _UNCUT * step_s <= seconds <= _LONGEST_H * 3600:
         return [(clip, seconds if seconds < _UNCUT * step_s else 0.0)]
-    if clip.person_id is not None and clip.box is None and not clip.single_shot:
+    if clip.person_id is not None and clip.may_show is None and clip.box is None and not clip.single_shot:
         clip = replace(clip, person_id=None, may_show=clip.person_id)  # the whole of a piece may show the host
     count = int(seconds / step_s + 0.5)
     starts = [clip.t0_s, *(round(clip.t0_s + number * step_s, 6) for number in range(1, count))]
@@ -82,7 +82,9 @@ def cut(
             asked = missing[: int(min(most_read, len(missing)))]
             most_read, unread = most_read - len(asked), unread + len(missing) - len(asked)
             table["seconds"][asked] = read_lengths([clips[at] for at in asked], config.storage, _UNCUT * step_s)
-            found.append(table[asked])
+            # A copy stays whole, also when its original has left the manifest.
+            copies = [at for at, clip in enumerate(clips) if clip.duplicate_of and not table["seconds"][at]]
+            found.append(table[asked + copies])
             lasting = zip(clips, table["seconds"].tolist(), strict=True)
             pieces = [piece for clip, lasts_s in lasting for piece in pieces_of(clip, lasts_s, step_s)]
             is_cut = is_cut or len(pieces) > len(clips)

@@ -556,7 +556,7 @@ def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> N
             )
     changes = differences(before.config, now.config)
     old, new = _unsized(before.manifest), now.manifest
-    if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier:
+    if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier and not kept_out(out):
         changes += differences(old.model_dump(), new.model_dump(), "manifest")
     if not changes:
         changes = differences(before.fingerprints, now.fingerprints, "made by (revision, weights)")

@@ -162,7 +162,7 @@ class FaceWork:
         """The decision and the draft of one window. If it fails, the other windows are not affected."""
         manifest_clip = source.clip
         clip, window = passed.clip_of(manifest_clip, number), passed.windows[number]
-        if findings.several and clip.person_id is not None:
+        if findings.several and clip.person_id is not None and clip.may_show is None:
             clip = replace(clip, person_id=None, may_show=clip.person_id)
         draft = None
         outcome: Outcome = Kept()

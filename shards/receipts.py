@@ -115,8 +115,9 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"
-    if clip.get("track"):
-        yield "track", clip["track"]
+    # Without tracks, a clip counts as one.
+    if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
+        yield "track", track
     if clip.get("licence"):
         yield "licence", clip["licence"]
 

@@ -295,7 +295,7 @@ class _Choice:
             named = _equal(self._ledger["clip_id"], name) | _equal(self._ledger["source_key"], name)
             of_people = groups.filter(pa.array(named)).drop_null().unique()
             rows = named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False)
-            self._add(_sharing(clip_of(self._ledger), rows), "same person")  # a track without a sample has no group
+            self._add(self._same_bytes(rows), "same person")  # a track or piece without a sample has no group
             if not len(of_people):
                 missing.append(f"a sample of the clip {name!r}")
         return missing

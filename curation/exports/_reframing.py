@@ -1,5 +1,6 @@
 """Frames a kept clip anew in one of a model's sizes, and judges what depends on the crop."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,7 +21,7 @@ from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps.census import census_times
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
+from faceloom.landmarks.landmarker import Box, Face, landmark_box
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -74,12 +75,12 @@ class Reframer:
         fps: int,
         points: np.ndarray,
         times_s: np.ndarray,
-        panel: Region | None = None,
+        meta: Mapping[str, Any],
     ) -> tuple[CropWindow, str | None]:
         """The crop of the source's frames ``shown[T]`` at ``fps``, and why it cannot be used; None if it can.
 
-        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is. The crop stays
-        within the person's ``panel``, if curation has found one.
+        ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is. ``meta`` has what
+        curation knew from the whole shot: the person's panel, and neighbours who may look away here.
         """
         config, size = self._config, (probed.width, probed.height)
         looks_s = census_times(probed.pts_s[shown], fps, config)
@@ -87,13 +88,14 @@ class Reframer:
         for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
             bars.add(frame)
             faces.append(self._finder.census(frame))
-        content = panel or ((0, 0, *size) if reader.transparent else bars.content())
+        content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else bars.content())
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
         known = [landmark_box(each, *size) for each in points]
         cast = _cast(looks_s, faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
         others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
+        others["person"] += [Box(*head) for head in meta.get("others_xyxy", ())]
         face_px = float(np.median(face_height_px(points, *size)))
         subject = Subject(boxes, face_px, content, others["poster"] + others["mirror"])
         limits = config.crop.max_upscale, config.character.min_face_window_share

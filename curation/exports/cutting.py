@@ -185,8 +185,7 @@ class ClipCutter:
             landmarks = self._field(kept, "landmarks.u16.npy")[: sample["n_valid"]]
         with clock.step("frame"):
             if self._reframer is not None:
-                points, panel = dequantise(landmarks), tuple(meta.get("panel_xywh", ())) or None
-                crop, unfit = self._reframer.frame(probed, shown, target.fps, points, landmarks_s, panel)
+                crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta)
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, crop or stored_frame(meta), landmarks, landmarks_s)
@@ -256,7 +255,8 @@ class ClipCutter:
         """
         fps, probed, audio = self._target.fps, take.probed, take.meta["audio"]
         sound = None
-        if audio == "kept":
+        # A clip may be longer than its sample, and silent only there.
+        if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
             start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
             sound = read_sound(probed.path, start_s, self._written / fps, probed.joined, rate, most)
         if sound is None or peak(sound) <= SILENCE:

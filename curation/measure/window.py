@@ -27,7 +27,7 @@ class WindowConfig(Section):
     """Whether windows follow each other without overlap, so that as many seconds as possible become samples. Each shot is
     then judged by itself. Raise ``most`` with it."""
     per_minute: int | None = Field(None, ge=1, exclude_if=lambda limit: limit is None)
-    """With ``tile``: maximum number of samples per minute of a source. Those that move most are chosen."""
+    """With ``tile``: maximum number of samples per minute of a clip or piece. Those that move most are chosen."""
     stride: int = Field(25, ge=1)
     """Frames between the starts of candidate windows. At 25, neighbours share 24 of 49 frames, and both may be chosen."""
     avoid_extremes: bool = Field(True, exclude_if=lambda avoid: not avoid)
@@ -46,6 +46,8 @@ class WindowConfig(Section):
     def _fits(self) -> Self:
         if self.min_frames > self.frames:
             raise ValueError(f"min_frames must be at most frames, which is {self.frames}")
+        if self.longer_s and self.frames > FRAMES:
+            raise ValueError(f"longer_s is for windows of up to {FRAMES} frames; for longer clips, use --frames")
         return self
 
 

@@ -77,6 +77,7 @@ def survey(
     with clock.step("probe"):
         sampling = sample(probed, span, config.video)
         known = probe_statistics(probed, clip, sampling)
+        del known["repeated_share"]  # a recording of a screen may stall in one shot only
         reader = FrameReader(probed, taken_mib=len(sampling.indices) * TRACK_BYTES / 2**20)
     whole = _Part(probed, sampling, known)
     if broken := first_failure(known, config):
@@ -89,9 +90,13 @@ def survey(
             loss = too_short("shot_too_short", "shot_run_s", stop - start, sampling.fps, config.window.min_frames)
             lanes.append(whole.lost((start, stop), loss))
             continue
+        repeats = {"repeated_share": float(np.mean(np.diff(sampling.indices[start:stop]) == 0))}
+        if broken := first_failure(repeats, config):
+            lanes.append(whole.lost((start, stop), Loss(broken, repeats)))
+            continue
         # If the whole clip is too large to be kept in memory, a shot may still fit.
         own = reader if reader._kept or len(shots) == 1 else FrameReader(probed, reader._taken_mib)
-        lanes += _lanes(clip, whole, (start, stop), own, tools, config, clock)
+        lanes += _lanes(clip, replace(whole, statistics=known | repeats), (start, stop), own, tools, config, clock)
     return reader
 
 
@@ -101,7 +106,7 @@ def chosen_windows(lanes: list[Lane], config: CurationConfig) -> list[tuple[Lane
     per_minute: Counter[int] = Counter()
     chosen: list[tuple[Lane, Candidate]] = []
     for lane, window in sorted(passed, key=lambda each: -each[1].statistics["motion_score"]):
-        minute = int(lane.time_s(window.start) // 60)
+        minute = int((lane.time_s(window.start) - lanes[0].time_s(0)) // 60)
         if len(chosen) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):
             per_minute[minute] += 1
             chosen.append((lane, window))

@@ -17,6 +17,8 @@ _STEP = 3
 _MEASURED_STEP = 12
 """The same for the rule of a measure, because each try runs networks."""
 _PAUSE_S = 2.0  # how much later a window may begin, so as not to cut a word
+_COSTLY_PAUSE_S, _MANY = 1.0, 6
+"""Where at least so many windows still fit, one may move so far although that costs time."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -78,7 +80,10 @@ def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling) -> 
             longer = (_cheaply(judge, shot, (at, end)) for end in ends)
             window = judge.complete(next((each for each in longer if isinstance(each, Candidate)), tried))
             if (broken := judge.broken(window)) is None:
-                window = _in_pause(judge, shot, window, (stop - at) % length)
+                fitting, spare = divmod(stop - at, length)
+                if fitting >= _MANY:
+                    spare = max(spare, round(_COSTLY_PAUSE_S * judge.clip.sampling.fps))
+                window = _in_pause(judge, shot, window, spare)
                 if length == judge.config.window.frames:  # what made earlier tries fail lies in front of this window
                     tiling.losses[at:stop] = [None] * (stop - at)
                 yield window

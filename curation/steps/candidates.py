@@ -21,7 +21,7 @@ from faceloom.curation.steps.census import Census
 from faceloom.curation.steps.sampling import Sampling
 from faceloom.curation.steps.track import Track
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
-from faceloom.landmarks.landmarker import landmark_box
+from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 
 Span = tuple[int, int]
@@ -59,7 +59,7 @@ class Candidate:
 
     ``text_boxes`` say where text is, if it was looked for, as :class:`faceloom.curation.measure.text.Text` has them.
     ``longer`` is a longer window around it, if one was asked for and passes every rule. ``texts`` are what measures have
-    returned as text, by ledger column.
+    returned as text, by ledger column. ``others`` are the heads of the neighbours that the crop had to leave out.
     """
 
     start: int
@@ -70,6 +70,7 @@ class Candidate:
     text_boxes: list[float] | None = None
     longer: "Candidate | None" = None
     texts: Mapping[str, str] = field(default_factory=dict)
+    others: Sequence[Box] = ()
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -211,7 +212,7 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
     aside = {kind: census.aside_heads(kind, float(times_s[0]), float(times_s[-1])) for kind in ("poster", "mirror")}
     avoid = [box for heads in aside.values() for box in heads]
     subject = Subject(boxes, face_px, census.content, avoid)
-    crop, framing = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
+    crop, framing, others = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
     picture = (crop.x, crop.y, crop.w, crop.h) if config.export.sizes else census.content
     metric = metric_landmarks(record.points, width, height, clip.canonical).points
     statistics = motion_statistics(
@@ -232,13 +233,13 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
             "pad_share": crop.pad_share,
         }
     )
-    return Candidate(*window, crop, interpolate_missing(record, config.character.max_gap), statistics)
+    return Candidate(*window, crop, interpolate_missing(record, config.character.max_gap), statistics, others=others)
 
 
 def _crop(
     clip: FollowedClip, subject: Subject, span_s: tuple[float, float], config: CurationConfig
-) -> tuple[CropWindow, dict[str, float]]:
-    """The crop of a window, and the statistics that only a crop between neighbours has."""
+) -> tuple[CropWindow, dict[str, float], list[Box]]:
+    """The crop of a window and, if the neighbours are known, the statistics that follow and their heads."""
     least = config.character.min_face_window_share
 
     def choose(subject: Subject) -> CropWindow:
@@ -251,12 +252,12 @@ def _crop(
         )
 
     if clip.neighbours is None:
-        return choose(subject), {}
+        return choose(subject), {}, []
     heads = [(each.large, head) for each in clip.neighbours if (head := each.head(clip.census.cast.times_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     crop = crop_apart(subject, large, small, choose, config.crop.max_upscale)
     shown = max(map(crop.part_inside, large), default=0.0)
-    return crop, {"other_in_crop": shown, "face_crop_share": subject.face_px / crop.h}
+    return crop, {"other_in_crop": shown, "face_crop_share": subject.face_px / crop.h}, large
 
 
 def _boxes(record: LandmarkRecord) -> np.ndarray:

@@ -133,6 +133,10 @@ def draft_of(
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:
             meta["longer"]["framed"] = _framed(best.longer.crop)
+    if others := (best.longer or best).others:
+        meta["others_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in others]
+    if clip.may_show is not None:
+        meta["may_show"] = clip.may_show
     if probed.hdr is not None:
         meta["source_transfer"] = probed.hdr
     if probed.joined:

@@ -32,7 +32,7 @@ _MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
 
 def _every_second() -> dict[str, Any]:
     """Settings that take all that passes the rules, of every person, in pieces, and say who speaks."""
-    tree = {"character": {"each": True}, "window": {"most": 100_000}, "video": {"piece_s": 60.0}}
+    tree = {"character": {"each": True}, "window": {"tile": True, "most": 100_000}, "video": {"piece_s": 60.0}}
     return {**tree, "measures": {"speaker": {}}}
 
 
@@ -155,7 +155,7 @@ class Request:
         before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window
-            seconds = min(seconds, config.export.seconds)
+            seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
         wanted = self.frames or (before and before.frames) or None
         frames = frames_of(
             self.target, target, wanted, config.window.longer_s, window_seconds(config) if wanted else seconds

@@ -166,6 +166,20 @@ def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, is_com
     assert read_ledger(footage.out)["source_key"].to_pylist() == ["300"] * 5 + ["200"] * 3
 
 
+def test_a_run_resumes_after_the_takedown_of_a_source_that_it_had_not_reached(footage):
+    clips = [footage.clip("400"), footage.clip("300")]
+    footage.carry_out(footage.plan(clips), [0], False)
+    with reserved([footage.out]):
+        takedown.take_down(takedown.find([footage.out], Request(sources=("300",))), "")
+    footage.carry_out(footage.plan(clips))
+    assert read_ledger(footage.out)["source_key"].to_pylist() == ["400"] * 7
+
+
+def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(footage):
+    footage.carry_out(footage.plan([footage.clip("400"), footage.clip("400_b", duplicate_of="400")]))
+    assert to_do(footage.plan([footage.clip("400_b")])) == []
+
+
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
     plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], most_read=2)
     assert (len(footage.read), plan._pieces.unread) == (2, 3)

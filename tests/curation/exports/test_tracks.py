@@ -76,6 +76,11 @@ def test_audio_that_curation_has_shifted_is_shifted_in_the_export(tmp_path):
 
 
 def test_a_clip_without_audio_is_left_out_for_a_model_that_trains_on_it(tmp_path):
-    (row,), _ = export(flashing(tmp_path, RATES[25], more={"audio": "none"}), tmp_path / "out", "ltx2")
-    assert (row["outcome"], row["message"]) == ("left out", "has no sound")
+    (row,), _ = export(flashing(tmp_path, RATES[25], more={"audio": "unreadable"}), tmp_path / "out", "ltx2")
+    assert (row["outcome"], row["message"]) == ("left out", "its sound could not be decoded")
     assert not list((tmp_path / "out").rglob("*.mp4"))
+
+
+def test_a_clip_that_is_silent_only_in_its_sample_has_its_audio(tmp_path):
+    (row,), _ = export(flashing(tmp_path, RATES[25], more={"audio": "none"}), tmp_path / "out", "ltx2")
+    assert len(flashes_and_beeps(tmp_path / "out", TARGETS["ltx2"], row["clip_id"])[1]) == 2

@@ -101,6 +101,15 @@ def test_a_moment_that_breaks_a_rule_costs_only_the_windows_that_show_it(decide,
     assert all(min(last, 74 / 12) - max(first, 50 / 12) <= 0.3 * 4 + 0.1 for first, last in found)
 
 
+def test_a_recording_that_stalls_on_a_slide_loses_only_that(decide, man, tmp_path):
+    talk = talking(man, 4.25)
+    frames = [*talk, *np.full_like(talk[:2], 230)]
+    path = videos.write(tmp_path / "show.mp4", frames, rate=12, times=[*range(52), 120])
+    decided = decide(path)
+    assert spans(decided) == [(0, 4)]
+    assert decided[0][0].stretches[-1].rule == "too_few_frames"
+
+
 def test_a_cut_to_a_closer_view_that_the_picture_hardly_shows_costs_neither_side(decide, man, tmp_path):
     near = talking(man, 4.25)
     far = np.stack([np.pad(cv2.resize(frame, (88, 72)), ((20, 52), (42, 44), (0, 0)), mode="edge") for frame in near])
