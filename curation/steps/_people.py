@@ -1,5 +1,6 @@
 """The census of one shot, seen from each of its people."""
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -109,11 +110,11 @@ def _person(
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
     real = without(cast, aside)
     least = _least(face, looks.size, config)
-    # What is seen only once is more often a hand or a pattern than a face.
-    neighbours = tuple(
-        Neighbour(track, len(track) > 1 and bool(max(face.box.area for face in track.values()) >= least))
-        for track in real.tracks
-    )
+    # What is seen only once is more often a hand or a pattern than a face. Somebody who is never seen together with this
+    # person is more often the same one, who has moved.
+    sure = [track for track in real.tracks if len(track) > 1 and track.keys() & own.keys()]
+    large = {id(track) for track in sure if max(face.box.area for face in track.values()) >= least}
+    neighbours = tuple(Neighbour(track, id(track) in large) for track in real.tracks)
     # A poster counts, too: someone in another panel may sit very still.
     lasting = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]
     panel = panel_of(looks.edges, face, [box for box in lasting if box.area >= least], looks.content)
@@ -136,8 +137,8 @@ def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
 
 
 def _same_place(before: Box, after: Box) -> bool:
-    """Also after a cut to a closer view that the picture hardly shows. Following the face then finds that cut."""
-    return before.continues(after) or before.holds(after.centre) or after.holds(before.centre)
+    """Also after a quick move of the head, or a faint cut. Following the face tells these two apart."""
+    return math.dist(before.centre, after.centre) <= max(before.height, after.height)
 
 
 def _large(tracks: list[dict[int, Face]], size: tuple[int, int], config: CurationConfig) -> list[dict[int, Face]]:

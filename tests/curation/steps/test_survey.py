@@ -110,6 +110,18 @@ def test_a_recording_that_stalls_on_a_slide_loses_only_that(decide, man, tmp_pat
     assert decided[0][0].stretches[-1].rule == "too_few_frames"
 
 
+def test_a_head_that_moves_far_between_two_census_frames_stays_one_person(decide, man, tmp_path):
+    talk = np.pad(talking(man, 4.25), ((0, 0), (0, 0), (0, 44), (0, 0)), mode="edge")
+    shifts = np.clip((np.arange(len(talk)) - 24) * 7, 0, 42)
+    frames = [
+        np.pad(frame, ((0, 0), (shift, 0), (0, 0)), mode="edge")[:, :218]
+        for frame, shift in zip(talk, shifts, strict=True)
+    ]
+    decided = decide(write(tmp_path, frames), "shots.min_content=255", "shots.min_blend_change=255", person_id="ann")
+    assert spans(decided) == [(0, 4)]
+    assert decided[0][0].clip.person_id == "ann"
+
+
 def test_a_cut_to_a_closer_view_that_the_picture_hardly_shows_costs_neither_side(decide, man, tmp_path):
     near = talking(man, 4.25)
     far = np.stack([np.pad(cv2.resize(frame, (88, 72)), ((20, 52), (42, 44), (0, 0)), mode="edge") for frame in near])
