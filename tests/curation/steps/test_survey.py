@@ -117,8 +117,14 @@ def test_a_head_that_moves_far_between_two_census_frames_stays_one_person(decide
         np.pad(frame, ((0, 0), (shift, 0), (0, 0)), mode="edge")[:, :218]
         for frame, shift in zip(talk, shifts, strict=True)
     ]
-    decided = decide(write(tmp_path, frames), "shots.min_content=255", "shots.min_blend_change=255", person_id="ann")
-    assert spans(decided) == [(0, 4)]
+    decided = decide(
+        write(tmp_path, frames),
+        "shots.min_content=255",
+        "shots.min_blend_change=255",
+        "identity_check.max_shift_cm=9",
+        person_id="ann",
+    )
+    assert [(each.lane, each.rule) for each in decided[0][0].stretches] == [(0, None), (0, "leftover")]
     assert decided[0][0].clip.person_id == "ann"
 
 
