@@ -30,7 +30,7 @@ _one_copy = threading.Lock()
 def stored_lengths(out: Path) -> NDArray[Any]:
     """The table of the dataset ``out``; empty if it has none, or a damaged one."""
     try:
-        table = np.load(io.BytesIO(read_bytes(out / LENGTHS_NAME)))
+        table = np.load(io.BytesIO(read_bytes(out / LENGTHS_NAME)), allow_pickle=False)
     except (FileNotFoundError, NotADirectoryError, ValueError, EOFError):
         return np.empty(0, LENGTH)
     return np.asarray(table) if table.dtype == LENGTH else np.empty(0, LENGTH)

@@ -77,7 +77,7 @@ class FaceWork:
         per_gigapixel_s = self._config.run.face.deadline_s_per_gigapixel
         people = 1
         if is_surveyed(clip, self._config):  # each person is followed, and all their frames may become samples
-            people = self._config.character.max_people if self._config.character.each and clip.box is None else 1
+            people = int(self._config.character.max_people) if self._config.character.each and clip.box is None else 1
             pixels += round(people * _span_s(clip, probed) * self._config.video.fps) * HEIGHT * WIDTH
         measuring_s = people * self._measuring_s(clip, probed)
         return clock.wall_s.get("fetch", 0.0) + pixels / 1e9 * per_gigapixel_s + measuring_s

@@ -5,7 +5,7 @@ from typing import BinaryIO
 
 import av
 
-from faceloom.curation.footage.containers import _OPTIONS, DECODER_OPTIONS, _demuxed, _pictures, open_footage
+from faceloom.curation.footage.containers import _demuxed, _open_stream, _pictures, open_footage
 
 _END_S = (0.0, 15.0)
 """How long before the stated end reading begins, in turn. A seek to the very end may find no packet."""
@@ -25,11 +25,7 @@ def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None
                     return _length_s(container, trusted_below_s)
         except ValueError:  # another format after all, and one without a header
             pass
-    if isinstance(file, str):
-        container = open_footage(file)
-    else:
-        container = av.open(file, "r", options=_OPTIONS | DECODER_OPTIONS, metadata_errors="replace")
-    with container:
+    with open_footage(file) if isinstance(file, str) else _open_stream(file) as container:
         return _length_s(container, trusted_below_s)
 
 

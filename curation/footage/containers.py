@@ -13,7 +13,7 @@ from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import av
 
@@ -61,6 +61,11 @@ def open_footage(path: str, *, decode: bool = True) -> av.container.InputContain
         stream_options=None if decode else _UNDECODED,  # type: ignore[arg-type]  # PyAV's annotation is wrong
         metadata_errors="replace",
     )
+
+
+def _open_stream(stream: BinaryIO) -> av.container.InputContainer:
+    """Like :func:`open_footage`, for a file that is read by ranges."""
+    return av.open(stream, "r", options=_OPTIONS | DECODER_OPTIONS, metadata_errors="replace")
 
 
 def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:

@@ -18,7 +18,7 @@ class CharacterConfig(Section):
     each: bool = Field(False, exclude_if=lambda each: not each)
     """Whether each person in the picture is followed, and gets a crop without the others. Windows are then chosen as with
     ``window.tile``."""
-    max_people: int = Field(9, ge=1, exclude_if=lambda most: most == 9)
+    max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
     """With ``each`` or ``window.tile``: a shot with more characters at once is a crowd, and is not looked at further."""
     min_face_px: float = 64.0
     """Minimum median height of the face from forehead to chin, in source px."""

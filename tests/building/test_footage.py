@@ -78,7 +78,7 @@ def here(tmp_path, monkeypatch):
         (["empty"], "no video below"),
         (["absent"], "absent does not exist"),
         (["a.mp4", "--for", "mususbi"], "--for mususbi: choose one of"),
-        (["a.mp4", "--for", "musubi", "--frames", "80"], "take 4n + 1 frames"),
+        (["a.mp4", "--for", "musubi", "--frames", "80"], "4n + 1 frames; the nearest are 77 and 81"),
         (["a.mp4", "--for", "nemo:wan-animate2"], "--pairs"),
         (["a.mp4", "--frames", "81"], "--for"),
     ],

@@ -72,7 +72,8 @@ def test_the_audit_needs_no_code(built, rows, run, tmp_path):
     dataset = built[0] / "dataset"
     code, out, _ = run("explain", dataset, "dark.mp4")
     assert code == 0
-    assert all(text in out for text in ("brightness_dark", "the face has a brightness of", "<b>the worker</b> [/has]"))
+    assert all(text in out for text in ("brightness_dark", "the face has a brightness of"))
+    assert "<b>the worker</b> [/has]" in run("explain", dataset, "bright.mp4")[1]
     answer = json.loads(run("what-if", dataset, "--set", "measures.brightness.min_luma=250", "--json")[1])
     assert (answer["before"]["rejected"]["brightness_dark"], answer["now"]["rejected"]["brightness_dark"]) == (1, 2)
     assert "(minimum 250 levels)" in run("what-if", dataset, "--set", "measures.brightness.min_luma=250")[1]

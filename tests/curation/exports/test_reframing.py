@@ -104,7 +104,7 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     assert row["message"].startswith(("poster: ", "face_outside: "))
     (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128")
     x, _, w, _ = json.loads((tmp_path / f"any/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
-    assert x + w < 230
+    assert x + w < 240  # where the poster's face begins
 
 
 def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):

@@ -16,7 +16,7 @@ def test_there_is_a_control_for_every_setting_that_a_rule_reads():
 @pytest.mark.parametrize(
     ("path", "expected"),
     [
-        ("window.min_frames", {"kind": "whole", "least": 2, "most": 49, "value": 33}),
+        ("window.min_frames", {"kind": "whole", "least": 2, "most": 256, "value": 33}),
         ("motion.min_head_range_deg", {"kind": "number", "above": 0, "value": 8.0}),
         ("motion.mode", {"kind": "word", "words": ["any", "all"], "value": "any"}),
         ("motion.max_yaw_deg", {"kind": "number", "value": 45.0}),

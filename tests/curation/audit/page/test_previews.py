@@ -181,7 +181,7 @@ def test_previews_play_until_they_are_paused(browser: Browser, page: Path):
         assert visit.page.evaluate(f"{VIDEOS}.map(video => video.paused)") == [True, False]
         visit.page.get_by_role("button", name="Pause previews").click()
         assert visit.page.evaluate(f"{VIDEOS}.map(video => video.paused)") == [True, True]
-        assert "/nowhere/gone.mp4 no longer exists" in visit.page.locator(".gone").inner_text()
+        assert "/nowhere/gone.mp4 no longer exists" in visit.page.locator(".example .gone").inner_text()
 
 
 def test_previews_start_paused_for_who_wants_less_motion(browser: Browser, page: Path):
