@@ -14,9 +14,10 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom.curation._lengths import LENGTH, merged, read_lengths
-from faceloom.curation.additions import _READ_CLIPS, _ids, _refused
+from faceloom.curation.additions import _READ_CLIPS, _ids
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import _LONGEST_H
+from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import SCHEMA, Clip, Manifest, record_batches
 from faceloom.shards.receipts import KeptOut
 from faceloom.storage.transfers import current
@@ -112,7 +113,7 @@ def _looked_up(
     first, stop = np.searchsorted(known_ids, table["clip"]), np.searchsorted(known_ids, table["clip"], "right")
     missing = []
     for at, clip in enumerate(clips):
-        if _refused(clip, taken_down):
+        if stays_out(clip, taken_down):
             continue
         if first[at] < stop[at]:
             table["seconds"][at] = known["seconds"][first[at]]

@@ -50,7 +50,7 @@ class Additions:
     def _new(self) -> Iterator[Clip]:
         for clips in self.manifest.blocks(_READ_CLIPS, self.limit):
             for clip, known in zip(clips, _among(clips, self.known), strict=True):
-                if known or _refused(clip, self.taken_down):
+                if known or _unboxed.stays_out(clip, self.taken_down):
                     continue
                 # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
                 copied = self.copies.get((clip.dataset, clip.source_key))
@@ -107,7 +107,7 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
     copies: dict[tuple[str, str], str] = {}
     for clips in manifest.blocks(_READ_CLIPS, limit):
         for clip, is_known in zip(clips, _among(clips, known), strict=True):
-            stays_out = not is_known and _refused(clip, taken_down)
+            stays_out = not is_known and _unboxed.stays_out(clip, taken_down)
             refused += stays_out
             is_new.append(not (is_known or stays_out))
             if not is_known:
@@ -122,10 +122,6 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
         )
     new = np.frombuffer(is_new, bool)
     return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new)
-
-
-def _refused(clip: Clip, taken_down: KeptOut) -> bool:
-    return _unboxed.stays_out(clip, taken_down)
 
 
 def _among(clips: list[Clip], known: NDArray[np.uint64]) -> NDArray[np.bool_]:

@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import get_args
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.targets import SAMPLE_S, Target
 from faceloom.curation.measure._framing import ExportConfig, Framing
 from faceloom.errors import UserError
@@ -25,7 +26,7 @@ def crops_of(target: Target, size: str | None, framing: str | None, known: Expor
     sizes = target.sizes_of(next(iter(target.sizes)) if size is None else size)
     if size is None and known.sizes:
         with suppress(UserError):  # they are another model's
-            sizes = target.sizes_of(",".join(f"{width}x{height}" for width, height in known.sizes))
+            sizes = target.sizes_of(spelled(known.sizes))
     return ExportConfig.model_validate({"sizes": sizes, "framing": framing or known.framing})
 
 

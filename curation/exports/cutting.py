@@ -211,7 +211,7 @@ class ClipCutter:
                     for _ in range(faces[number]):
                         face.add(cut_face(frame, boxes[number]))
         if body is not None:
-            self._write_skeleton(take, body.points()[self._begun_later(take, target.pose_delay)])
+            self._write_skeleton(take, body.points()[self._begun_later(take, target.delay)])
 
     def _begun_later(self, take: _Take, delay: int) -> list[int]:
         """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
@@ -336,7 +336,7 @@ def _has_skeleton(target: Target) -> bool:
 
 def later_by(target: Target) -> int:
     """How many frames of the source an export needs after the video's last, for files that begin later."""
-    return max(target.delay * ("face" in target.parts), target.pose_delay * _has_skeleton(target))
+    return target.delay if "face" in target.parts or _has_skeleton(target) else 0
 
 
 def models_of(target: Target, shapes: Shapes | None) -> dict[str, str]:

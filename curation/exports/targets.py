@@ -80,7 +80,7 @@ class Target:
     settings: str | None = None
     """Content of ``dataset.toml`` for clips of the samples' size, with ``{videos}``, ``{cache}`` and ``{frames}``."""
     delay: int = 0
-    """How many frames after the video its face and its sound begin, because the trainer pairs them so."""
+    """How many frames after the video its face, pose and sound begin, because the trainer pairs them so."""
     remainder: int | None = 1
     """Of the number of trained frames, divided by :attr:`step`. None if any number will do."""
     trains_middle: bool = False
@@ -123,11 +123,6 @@ class Target:
     def hears(self) -> bool:
         """Whether the model is trained on audio."""
         return not self.together and (self.track is not None or "sound" in self.parts)
-
-    @property
-    def pose_delay(self) -> int:
-        """How many frames after the video its pose video begins. Each trainer pairs it as it does face and sound."""
-        return self.delay
 
     def sizes_of(self, given: str) -> tuple[Size, ...]:
         """The sizes that ``--size`` names: ``480p``, ``720p``, ``WxH``, or several with commas between them.

@@ -9,6 +9,7 @@ from itertools import pairwise
 
 import numpy as np
 
+from faceloom.curation.measure.spans import runs_of
 from faceloom.curation.measure.speech import FRAME_S, SPEECH, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE
 
@@ -51,7 +52,7 @@ class Speech:
         level_db = 10 * np.log10(np.concatenate(powers) + 1e-12)
         voiced = np.zeros(len(level_db), bool)
         around = round(_AROUND_S / _TICK_S)
-        for first, end in _true(probabilities >= _STILL_SPEECH):
+        for first, end in runs_of(probabilities >= _STILL_SPEECH):
             if probabilities[first:end].max() < SPEECH or (end - first) * FRAME_S < _LEAST_SPEECH_S:
                 continue
             # Silero bridges short pauses, so the level decides within its spans.
@@ -62,7 +63,8 @@ class Speech:
                 loud = np.percentile(level_db[max(start, at - around) : min(stop, part.stop + around)], 95)
                 quiet = np.clip(noise + _ABOVE_NOISE_DB, loud - _QUIET_DB, loud - _NOISY_DB)
                 voiced[part] = level_db[part] > quiet
-        return cls(_joined(_true(voiced) * _TICK_S, _LEAST_PAUSE_S), level_db)
+        runs = np.array(runs_of(voiced)).reshape(-1, 2) * _TICK_S
+        return cls(_joined(runs, _LEAST_PAUSE_S), level_db)
 
     def pieces(self) -> np.ndarray:
         """Spans of less than 30 s that hold all speech and do not overlap. They end in the longest pause that is near."""
@@ -125,8 +127,3 @@ def _joined(spans: np.ndarray, gap_s: float) -> np.ndarray:
         return spans
     apart = spans[1:, 0] - spans[:-1, 1] >= gap_s
     return np.stack([spans[np.r_[True, apart], 0], spans[np.r_[apart, True], 1]], axis=1)
-
-
-def _true(flags: np.ndarray) -> np.ndarray:
-    """Start and stop of each stretch of True: int ``[N, 2]``."""
-    return np.flatnonzero(np.diff(np.concatenate([[False], flags, [False]]))).reshape(-1, 2)

@@ -7,7 +7,7 @@ from math import isnan
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure._company import Neighbour, crop_apart, sample_crop
+from faceloom.curation.measure._company import Neighbour, corners, crop_apart, sample_crop
 from faceloom.curation.measure._framing import Subject, choose_frame
 from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.crop import CropWindow, choose_window_without, outside, outside_share
@@ -263,8 +263,7 @@ def _crop(
 def _boxes(record: LandmarkRecord) -> np.ndarray:
     """The face's box in each frame in which it was found, in source px: ``[N, 4]``."""
     frames = (points for points, found in zip(record.points, record.found, strict=True) if found)
-    boxes = (landmark_box(points, record.width, record.height) for points in frames)
-    return np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes])
+    return corners([landmark_box(points, record.width, record.height) for points in frames])
 
 
 def _identity_shift_cm(clip: FollowedClip, span: Span) -> float:

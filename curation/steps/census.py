@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure._company import corners
 from faceloom.curation.measure.bars import BarFinder
 from faceloom.curation.measure.bystanders import Bystander, Kind, bystanders, without
 from faceloom.curation.measure.character import (
@@ -49,8 +50,7 @@ class Census:
         """Boxes of the heads in pictures or mirror images (``kind``) between two times, in source px."""
         times_s = self.cast.times_s
         boxes = [box for one in self.aside if one.kind == kind for box in one.boxes(times_s, start_s, stop_s)]
-        corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]).reshape(-1, 4)
-        return [Box(*head) for head in head_boxes(corners).tolist()]
+        return [Box(*head) for head in head_boxes(corners(boxes)).tolist()]
 
 
 def census_times(times_s: np.ndarray, fps: float, config: CurationConfig) -> np.ndarray:

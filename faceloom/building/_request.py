@@ -10,6 +10,7 @@ from faceloom.building._hardware import transcript_settings
 from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config, with_measures
 from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
+from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import RECORD, ExportRecord, frames_of, read_record, refuse_unpaired
@@ -164,7 +165,7 @@ class Request:
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
-            options = ExportOptions(frames, ",".join(f"{w}x{h}" for w, h in crops.sizes), crops.framing)
+            options = ExportOptions(frames, spelled(crops.sizes), crops.framing)
         same = before is not None and (before.frames, before.crops) == (frames, crops if options.size else None)
         if not same and (names := file_names(self.export)):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"
