@@ -14,7 +14,6 @@ from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.face_tokens import align_face
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.record import LandmarkRecord, to_crop
-from faceloom.shards.schema import HEIGHT, WIDTH
 
 SOUND_RATE = 16_000
 """Samples per second of the audio that measures get; one channel."""
@@ -31,7 +30,10 @@ class Window(ABC):
     """The number of frames."""
 
     def frames(self, per_s: float | None = 1.0) -> np.ndarray:
-        """uint8 RGB ``[T, 480, 720, 3]``. Where the source is too narrow, the sides are black."""
+        """uint8 RGB ``[T, 480, 720, 3]``. Where the source is too narrow, the sides are black.
+
+        During curation with ``export.sizes``, they have the size of the exported clip instead.
+        """
         return np.stack([*self._frames(self.positions(per_s))])
 
     def landmarks(self, per_s: float | None = 1.0) -> np.ndarray:
@@ -140,6 +142,4 @@ class SourceWindow(Window):
 
     def _landmarks(self, at: np.ndarray) -> np.ndarray:
         record, crop = self.record, self.crop
-        return to_crop(
-            record.points[at], (record.width, record.height), (crop.x, crop.y, crop.w, crop.h), (WIDTH, HEIGHT)
-        )
+        return to_crop(record.points[at], (record.width, record.height), (crop.x, crop.y, crop.w, crop.h), crop.size)

@@ -14,6 +14,7 @@ from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
@@ -31,13 +32,14 @@ CHEAP = [
 ]
 
 
-def curated(folder, frames, config):
-    """A dataset of one source, and the ``meta.json`` of its sample."""
+def curated(folder, frames, config, **more):
+    """A dataset of one source, and the ``meta.json`` of its sample, which also gets ``more``."""
     clip = Clip("set", "talk", str(videos.write(folder / "source.mp4", frames, rate=30)))
     ((decision, draft),) = FaceWork(config).decide(clip)
     assert draft is not None, decision.outcome
     decision, fields = FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
+    sample["meta.json"] |= more
     write_dataset(folder / "dataset", [[decision]], {clip: sample})
     DatasetRecord.load(folder / "dataset").model_copy(update={"config": config.model_dump(mode="json")}).save(
         folder / "dataset"
@@ -115,10 +117,36 @@ def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
     assert x + w <= 130 if meta["panel_xywh"][0] < 65 else x >= 130
 
 
+def test_a_new_crop_leaves_out_a_neighbour_whom_only_curation_saw(man, tmp_path):
+    wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
+    config = configs.load(CurationConfig, "demo", CHEAP)
+    dataset, _ = curated(tmp_path, wide, config, others_xyxy=[[300, 20, 360, 100]])
+    (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="384x160,128x128")
+    x, _, w, _ = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
+    assert x + w <= 300
+
+
 def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):
     prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224")
     with pytest.raises(UserError, match=r"another export: 5 frames for musubi \(128×224; wide\)"):
         prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224", framing="close")
+
+
+def test_a_measure_gets_the_landmarks_of_the_frames_that_it_sees(upright, task_file, tmp_path):
+    class Look(Measure):
+        statistics = {"one": ("score", "nothing")}
+
+        def __call__(self, window):
+            np.savez(tmp_path / "seen.npz", window.frames()[0], window.landmarks()[0])
+            return {"one": 1}
+
+    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
+    curated(tmp_path, upright, with_measures(request.settings(request.target_settings()), [Look]))
+    with np.load(tmp_path / "seen.npz") as seen:
+        frame, points = seen.values()
+    (face,) = FaceFinder(task_file, CensusConfig()).census(frame)
+    assert frame.shape == (224, 128, 3)
+    assert (points.min(axis=0) + points.max(axis=0)) / 2 == pytest.approx(face.box.centre, abs=4)
 
 
 class Talk(Measure):
@@ -133,8 +161,9 @@ class Talk(Measure):
         return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
 
 
-def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path):
-    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", CHEAP, size="128x224")
+@pytest.mark.parametrize("each", ["character.each=true", "character.each=false"])
+def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, each):
+    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, each], size="128x224")
     _, meta = curated(tmp_path, upright, with_measures(request.settings(request.target_settings()), [Talk]))
     assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
 
