@@ -166,6 +166,16 @@ def test_what_was_taken_down_does_not_come_back_as_pieces(footage, asked, is_com
     assert read_ledger(footage.out)["source_key"].to_pylist() == ["300"] * 5 + ["200"] * 3
 
 
+def test_a_source_that_was_taken_down_is_not_opened_for_another_span(footage):
+    clips = [footage.clip("400"), footage.clip("300")]
+    whole(footage.plan(clips))
+    with reserved([footage.out]):
+        takedown.take_down(takedown.find([footage.out], Request(sources=("400",))), "")
+    footage.read.clear()
+    assert to_do(footage.plan([*clips, footage.clip("400", t0_s=5.0)])) == []
+    assert "400" not in footage.read
+
+
 def test_a_run_resumes_after_the_takedown_of_a_source_that_it_had_not_reached(footage):
     clips = [footage.clip("400"), footage.clip("300")]
     footage.carry_out(footage.plan(clips), [0], False)

@@ -161,9 +161,9 @@ class Talk(Measure):
         return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
 
 
-@pytest.mark.parametrize("each", ["character.each=true", "character.each=false"])
-def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, each):
-    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, each], size="128x224")
+@pytest.mark.parametrize("settings", [[], ["character.each=false", "window.tile=false"]], ids=["tiles", "best"])
+def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, settings):
+    request = Request(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
     _, meta = curated(tmp_path, upright, with_measures(request.settings(request.target_settings()), [Talk]))
     assert meta["pts_s"][0] == pytest.approx(0.5, abs=0.01)
 
