@@ -5,7 +5,7 @@ from pathlib import Path
 
 import cv2
 import numpy as np
-from scipy.special import expit
+import scipy
 
 from faceloom.landmarks.litert import Detector, load, warp
 
@@ -110,7 +110,7 @@ class BodyNetworks:
         values = values.reshape(-1, 5).astype(np.float64)
         points = square.placed(_refined(values[: _BODY_POINTS + 2, :2], heat[0]), _BODY_PX)
         hips, rim = points[_BODY_POINTS:]
-        seen = expit(values[:_BODY_POINTS, 3:].min(axis=1))  # not hidden, and inside the square
+        seen = scipy.special.expit(values[:_BODY_POINTS, 3:].min(axis=1))  # not hidden, and inside the square
         return Body(points[:_BODY_POINTS], seen, Square(hips, 1.25 * (rim - hips)))
 
     def hand(self, frame: Pyramid, square: Square) -> Hand:
@@ -135,7 +135,7 @@ def _refined(points: np.ndarray, heat: np.ndarray) -> np.ndarray:
     for index, (column, row) in enumerate(np.floor(points / cell_px).astype(int)):
         if 0 <= column < _HEAT_CELLS and 0 <= row < _HEAT_CELLS:
             left, top = max(column - _HEAT_REACH, 0), max(row - _HEAT_REACH, 0)
-            near = expit(heat[top : row + _HEAT_REACH + 1, left : column + _HEAT_REACH + 1, index])
+            near = scipy.special.expit(heat[top : row + _HEAT_REACH + 1, left : column + _HEAT_REACH + 1, index])
             if near.max() >= 0.5:
                 rows, columns = np.indices(near.shape)
                 centre = np.array([left + np.average(columns, weights=near), top + np.average(rows, weights=near)])

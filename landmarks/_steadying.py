@@ -1,8 +1,7 @@
 """Makes a steady skeleton of the points that were found in single frames. It sees the whole clip, so nothing lags."""
 
 import numpy as np
-from scipy.linalg import solveh_banded
-from scipy.ndimage import maximum_filter1d
+import scipy
 
 from faceloom.landmarks._skeleton import HANDS, HEAD, MIN_CONFIDENCE, NECK, POINTS, SHOULDERS, WRISTS
 
@@ -99,7 +98,7 @@ def _smooth(
     weights[at], values[at] = every, places
     rough = _whittaker(values, weights, np.full(frames - 2, _SPEED_HZ / fps))
     speed = np.linalg.norm(rough[2:] - rough[:-2], axis=1) * fps / 2
-    speed = maximum_filter1d(speed, 2 * round(0.1 * fps) + 1)  # a turning point is part of the motion
+    speed = scipy.ndimage.maximum_filter1d(speed, 2 * round(0.1 * fps) + 1)  # a turning point is part of the motion
     return _whittaker(values, weights, (rest_hz + hz_per_speed * speed) / fps)
 
 
@@ -110,4 +109,4 @@ def _whittaker(values: np.ndarray, weights: np.ndarray, cutoff: np.ndarray) -> n
     bands[0] = weights + np.convolve(stiffness, [1, 4, 1])
     bands[1, :-1] = np.convolve(stiffness, [-2, -2])
     bands[2, :-2] = stiffness
-    return np.asarray(solveh_banded(bands, values * weights[:, None], lower=True))
+    return np.asarray(scipy.linalg.solveh_banded(bands, values * weights[:, None], lower=True))

@@ -5,8 +5,8 @@ from functools import lru_cache
 
 import cv2
 import numpy as np
+import scipy  # imports its parts at first use; most processes that import this module run no network
 from ai_edge_litert.interpreter import Interpreter
-from scipy.special import expit
 
 from faceloom.landmarks.native_log import held_back
 
@@ -74,7 +74,7 @@ class Detector:
         to_picture = np.column_stack([np.eye(2) * size / self._side, corner])
         pixels = warp(picture, to_picture, self._side, cv2.BORDER_CONSTANT)
         values, logits = self._network(pixels / self._white + self._lowest)
-        scores = expit(logits[0, :, 0])
+        scores = scipy.special.expit(logits[0, :, 0])
         likely = np.flatnonzero(scores >= min_score)
         if not len(likely):
             return []

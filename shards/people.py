@@ -2,8 +2,7 @@
 
 import numpy as np
 import numpy.typing as npt
-from scipy.sparse import coo_array
-from scipy.sparse.csgraph import connected_components
+import scipy
 
 _ROWS, _COLUMNS = 1 << 10, 1 << 16
 
@@ -34,6 +33,8 @@ def find_people(persons: npt.NDArray[np.float16], min_similarity: float) -> npt.
             i, j = group[i + row], group[j + column]
             new = i != j
             if new.any():
-                edges = coo_array((np.ones(np.count_nonzero(new), bool), (i[new], j[new])), (len(group), len(group)))
-                group = connected_components(edges, directed=False)[1][group]
+                edges = scipy.sparse.coo_array(
+                    (np.ones(np.count_nonzero(new), bool), (i[new], j[new])), (len(group), len(group))
+                )
+                group = scipy.sparse.csgraph.connected_components(edges, directed=False)[1][group]
     return np.asarray(group, np.int64)

@@ -16,8 +16,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from scipy.sparse import coo_array
-from scipy.sparse.csgraph import connected_components
+import scipy
 
 from faceloom.errors import UserError
 from faceloom.shards._leases import writing
@@ -249,7 +248,8 @@ def _groups(
         edges.append(np.column_stack([numbers, person + nodes]))
         nodes += int(person.max(initial=-1)) + 1
     a, b = np.concatenate(edges).T
-    labels = connected_components(coo_array((np.ones(len(a), bool), (a, b)), (nodes, nodes)), directed=False)[1]
+    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (nodes, nodes))
+    labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     return np.asarray(np.unique(labels[: len(clips)], return_inverse=True)[1], np.int64)
 
 

@@ -5,8 +5,6 @@ from collections import deque
 import cv2
 import numpy as np
 from pydantic import Field
-from scenedetect import FrameTimecode
-from scenedetect.detectors import AdaptiveDetector
 
 from faceloom.config import Section
 from faceloom.curation.measure.quality import thumbnail
@@ -44,6 +42,8 @@ class CutFinder:
     """
 
     def __init__(self, fps: float, config: ShotConfig) -> None:
+        from scenedetect.detectors import AdaptiveDetector  # slow to import, and only face workers need it
+
         self._detector = AdaptiveDetector(
             adaptive_threshold=config.min_ratio,
             min_scene_len=0,
@@ -72,6 +72,8 @@ class CutFinder:
         return [cut - _EDGE for cut in self._cuts]
 
     def _feed(self, bgr: np.ndarray) -> None:
+        from scenedetect import FrameTimecode
+
         found = self._detector.process_frame(FrameTimecode(self._fed, self._fps), bgr)
         self._cuts.extend(cut.frame_num for cut in found)
         self._fed += 1
