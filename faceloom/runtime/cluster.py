@@ -6,8 +6,7 @@ import secrets
 import socket
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, chdir, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +14,7 @@ import ray
 
 from faceloom.errors import UserError
 from faceloom.host.user_folders import in_home
+from faceloom.runtime._lean_node import lean
 from faceloom.runtime._slow_start import patient
 
 _SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
@@ -40,27 +40,24 @@ def connect(address: str | None) -> dict[str, float]:
         shared = {"FACELOOM_MODELS": os.path.abspath(models)} if models else {}  # noqa: PTH100 - no symlinks resolved
         shared |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
         shared["PYTHONUTF8"] = "1"  # a node may have another locale, and would then not find files by their names
-        folders = {}
-        if address == "local":
-            folders = _folders()
-            # Ray would first start a process per CPU, of which our actors use none, because they have a runtime_env.
-            os.environ.setdefault("RAY_prestart_worker_first_driver", "0")
-            if in_home(".ray/auth_token") is None:
-                os.environ.setdefault("RAY_AUTH_TOKEN", secrets.token_hex(32))  # else Ray would write one there
         try:
-            with _own_modules_only() as return_home:
-                at_start = {"worker_process_setup_hook": return_home} if return_home and address == "local" else {}
-                _start(
-                    address=address,
-                    include_dashboard=False,
-                    log_to_driver=False,
-                    runtime_env={"env_vars": _unless_of_job(hidden | shared), **at_start},
-                    logging_level="error",
-                    **folders,
-                )
+            if address == "local":
+                _start_here(hidden | shared)
+            else:
+                with _own_modules_only():
+                    _start(address=address, runtime_env={"env_vars": _unless_of_job(hidden | shared)})
         except (ConnectionError, ValueError) as error:
             raise _no_cluster(address, error) from None
     return dict(ray.cluster_resources())
+
+
+def _start_here(variables: dict[str, str]) -> None:
+    """Start a cluster on this machine, whose workers have the environment ``variables``."""
+    folders = _folders()
+    if in_home(".ray/auth_token") is None:
+        os.environ.setdefault("RAY_AUTH_TOKEN", secrets.token_hex(32))  # else Ray would write one there
+    with patient(), lean(variables, Path.cwd()), _own_modules_only():
+        _start(address="local", **folders)
 
 
 def _unless_of_job(variables: dict[str, str]) -> dict[str, str]:
@@ -77,8 +74,7 @@ def _start(**arguments: Any) -> None:
     """``ray.init``, several times if need be: no setting gives a new node more than 30 s to register."""
     for _ in range(_STARTS):
         try:
-            with patient() if arguments["address"] == "local" else nullcontext():
-                ray.init(**arguments)
+            ray.init(include_dashboard=False, log_to_driver=False, logging_level="error", **arguments)
             return
         except Exception as error:
             # Ray has no exception class for this.
@@ -90,27 +86,14 @@ def _start(**arguments: Any) -> None:
     )
 
 
-@contextmanager
-def _own_modules_only() -> Iterator[Callable[[], None] | None]:
+def _own_modules_only() -> AbstractContextManager[None]:
     """Keep this process's folder off the workers' ``sys.path``, unless it is on the ``sys.path`` of this process.
 
-    Ray puts the folder in which it is started at the front of that path. Workers would then import a ``random.py`` that lies
-    there, or another checkout of Faceloom. So Ray is started in a folder without modules. The workers of a new cluster start
-    in that folder, too. The function that is yielded takes a worker back to the original one, where relative paths start.
+    Ray puts the folder in which a driver connects at the front of that path. Workers would then import a ``random.py`` that
+    lies there, or another checkout of Faceloom. So the driver connects in a folder without modules.
     """
-    home = Path.cwd()
-    if any(Path(entry).resolve() == home for entry in sys.path):
-        yield None
-        return
-
-    def return_home() -> None:
-        os.chdir(home)
-
-    os.chdir(sys.prefix)
-    try:
-        yield return_home
-    finally:
-        os.chdir(home)
+    on_path = any(Path(entry).resolve() == Path.cwd() for entry in sys.path)
+    return nullcontext() if on_path else chdir(sys.prefix)
 
 
 def _folders() -> dict[str, str]:

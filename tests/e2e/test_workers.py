@@ -67,6 +67,7 @@ def test_a_clip_that_kills_its_worker_twice_has_failed_and_no_other_is_lost(
 ) -> None:
     """And metrics and log tell of it."""
     caplog.set_level("INFO")
+    monkeypatch.setenv("RAY_enable_metrics_collection", "1")
     monkeypatch.setenv("RAY_metrics_report_interval_ms", "1000")
     man = footage["talking_man.mp4"].path
     clips = [

@@ -29,13 +29,13 @@ def joined(monkeypatch) -> dict[str, Any]:
 def test_workers_look_for_models_where_the_driver_does(joined, monkeypatch, tmp_path: Path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("FACELOOM_MODELS", "models")
-    cluster.connect(None)
+    cluster.connect("auto")
     assert joined["runtime_env"]["env_vars"]["FACELOOM_MODELS"] == str(tmp_path / "models")
 
 
 def test_without_a_folder_of_the_drivers_each_node_keeps_its_own(joined, monkeypatch):
     monkeypatch.delenv("FACELOOM_MODELS", raising=False)
-    cluster.connect(None)
+    cluster.connect("auto")
     assert "FACELOOM_MODELS" not in joined["runtime_env"]["env_vars"]
 
 
@@ -43,7 +43,7 @@ def test_variables_that_a_submitted_job_sets_are_left_to_it(joined, monkeypatch)
     job = {"runtime_env": {"env_vars": {"FACELOOM_MODELS": "/models"}}, "metadata": {}}
     monkeypatch.setenv("RAY_JOB_CONFIG_JSON_ENV_VAR", json.dumps(job))
     monkeypatch.setenv("FACELOOM_MODELS", "/models")
-    cluster.connect(None)
+    cluster.connect("auto")
     merged = _merge_runtime_env(job["runtime_env"], joined["runtime_env"])
     assert merged is not None, "Ray sees a conflict"
     assert merged["env_vars"] == {"FACELOOM_MODELS": "/models"} | joined["runtime_env"]["env_vars"]
@@ -101,7 +101,7 @@ def test_a_user_without_a_home_folder_has_a_token_for_the_cluster(joined, monkey
 
 
 def test_workers_read_names_of_files_as_the_driver_does(joined):
-    cluster.connect(None)
+    cluster.connect("auto")
     assert joined["runtime_env"]["env_vars"]["PYTHONUTF8"] == "1"
 
 

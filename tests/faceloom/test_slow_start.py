@@ -25,11 +25,13 @@ for agent in ("dashboard/agent.py", "runtime_env/agent/main.py"):
 def test_a_cluster_starts_before_its_agents_and_works_when_they_are_there(tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(HOLD)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("RAY_enable_metrics_collection", "1")
     try:
         assert connect("local")["CPU"] >= 1
         wait_for(lambda: len(list(tmp_path.glob("held *"))) == 2, 300)
-        answer = ray.remote(lambda: os.environ["RAY_agent_register_timeout_ms"]).remote()  # noqa: SIM112
-        assert not ray.wait([answer], timeout=1)[0], "no worker can start without the agents"
+        timeout = ray.remote(lambda: os.environ["RAY_agent_register_timeout_ms"])  # noqa: SIM112
+        answer = timeout.options(runtime_env={"env_vars": {"ANY": "1"}}).remote()
+        assert not ray.wait([answer], timeout=1)[0], "no worker with a runtime_env can start without the agents"
         (tmp_path / "go").touch()
         assert ray.get(answer, timeout=300) == "300000"
     finally:
