@@ -5,8 +5,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-import ray
-
 from faceloom.config import load
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.config import CurationConfig
@@ -14,6 +12,7 @@ from faceloom.curation.measure._transcript import GPU_MODEL
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
+from faceloom.runtime import _foreseen
 
 _GPU_GIB = 8
 """GPU memory for each flow worker."""
@@ -31,9 +30,9 @@ class Hardware:
     gpus: Sequence[machine.Gpu] = ()
 
     @classmethod
-    def of_cluster(cls) -> "Hardware":
-        """The cluster that this process is connected to."""
-        alive = [node["Resources"] for node in ray.nodes() if node["Alive"]]
+    def of_cluster(cls, address: str | None) -> "Hardware":
+        """The cluster that a run with ``address`` has, or would have. Starts none."""
+        alive = _foreseen.nodes(address)
         local = machine.gpus() if len(alive) == 1 and alive[0].get("GPU") else ()
         return cls([node for node in alive if node.get("CPU")], local)
 

@@ -1,4 +1,7 @@
-"""The steps of a build, in order. All that can be refused is refused before anything in the output is replaced."""
+"""The steps of a build, in order. All that can be refused is refused before anything in the output is replaced.
+
+What needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
+"""
 
 import errno
 import math
@@ -16,8 +19,6 @@ from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings, transcript_settings
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
-from faceloom.building._takedown import write_without
-from faceloom.curation.audit.page.page import is_audit_page, write_page
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports import plan as exports
@@ -39,7 +40,7 @@ from faceloom.curation.preflight import (
 )
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
-from faceloom.runtime import logs
+from faceloom.runtime import _foreseen, logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
 from faceloom.shards._leases import writing
@@ -64,7 +65,7 @@ class Build:
         self._defaults = request.target_settings() if self._begun is None else self._begun
         self._config = request.settings(self._defaults)
         self._options = request.export_options(self._config)
-        refuse_foreign(request.audit, is_audit_page)
+        refuse_foreign(request.audit, _is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
 
@@ -73,7 +74,7 @@ class Build:
         request = self._request
         with self._listed() as manifest:
             plan, sizes = self._fitted(manifest, None)
-            table = plan_table(plan, connect(request.address), sizes)
+            table = plan_table(plan, _foreseen.resources(request.address), sizes)
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
             shape += f"; {options.selection}" if options.selection else ""
@@ -85,6 +86,8 @@ class Build:
         request = self._request
         with self._listed() as manifest:
             self._curate(manifest)
+            from faceloom.curation.audit.page.page import write_page
+
             with self._console.status("writing the audit page"), writing(request.dataset, "build", "build"):
                 if not DatasetRecord.load(request.dataset).manifest.clips:
                     raise UserError(f"all clips of {request.footage} were taken down; add other footage")
@@ -122,12 +125,13 @@ class Build:
         return replace(plan, manifest=replace(plan.manifest, path=self._request.footage))
 
     def _fitted(self, manifest: Path, earlier: CurationPlan | None) -> tuple[CurationPlan, PoolSizes]:
-        """Connect to Ray, choose the settings for its hardware, and say what they are.
+        """Choose the settings for the hardware, and say what they are.
 
         Without an ``earlier`` plan, this one is only to be shown.
         """
-        resources = connect(self._request.address)
-        hardware, begun = Hardware.of_cluster(), self._begun is not None
+        address = self._request.address
+        resources = _foreseen.resources(address)
+        hardware, begun = Hardware.of_cluster(address), self._begun is not None
         flow = {} if begun else flow_settings(self._config, hardware) | transcript_settings(self._config)
         config = self._request.settings(self._defaults, flow, pool_settings(self._config, hardware))
         plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
@@ -149,6 +153,7 @@ class Build:
             self._say([f"nothing to do: all clips of {request.footage} are decided in {request.dataset}"])
             return
         bring_to_node(weights(plan.config))
+        connect(request.address)
         plan, sizes = self._fitted(manifest, plan)
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
@@ -160,6 +165,8 @@ class Build:
             return
         with writing(plan.out, "build", "build"):
             if taken_down := kept_out(plan.out):
+                from faceloom.building._takedown import write_without
+
                 write_without(plan._listed, taken_down, self._request.manifest)
                 return
             with plan._listed.file.open("rb") as listed:
@@ -183,3 +190,9 @@ class Build:
     def _say(self, lines: Iterable[str]) -> None:
         for line in lines:
             self._console.print(line, highlight=False, soft_wrap=True)
+
+
+def _is_audit_page(path: Path) -> bool:
+    from faceloom.curation.audit.page.page import is_audit_page
+
+    return is_audit_page(path)

@@ -32,6 +32,7 @@ def add(
     from faceloom.curation.adding.run import AddRunner
     from faceloom.curation.measure.face_tokens import fetch_encoder
     from faceloom.curation.model_files import flow_weights
+    from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.layer_ledger import read_outcomes, summary_lines
@@ -50,7 +51,7 @@ def add(
         if prepared.finished:
             say(f"nothing to do: {dataset} already has {layer} ({model_words(prepared)})")
         else:
-            resources = connect(address)
+            resources = _foreseen.resources(address) if plan else connect(address)
             workers = pool_size(settings, resources)
             if note := advice(prepared, resources):
                 say(f"note: {note}")

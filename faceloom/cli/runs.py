@@ -68,6 +68,7 @@ def curate(
     from faceloom.curation.notes import plan_notes
     from faceloom.curation.preflight import advice, pool_sizes, prepare
     from faceloom.curation.run import Runner
+    from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.weights.node_models import bring_to_node
@@ -90,7 +91,7 @@ def curate(
         else:
             if not plan or sample:
                 bring_to_node(weights(settings))
-            resources = connect(address)
+            resources = _foreseen.resources(address) if plan and not sample else connect(address)
             sizes = pool_sizes(settings.run, resources, settings)
             for note in advice(prepared.config, resources):
                 console.print(f"note: {note}", soft_wrap=True)
@@ -129,6 +130,7 @@ def encode(
 ) -> None:
     """Encode a dataset's videos, landmark drawings and reference frames into a layer of latents."""
     from faceloom.landmarks.backend import load_backend
+    from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.runtime.workers import idle_gpus_note
@@ -158,7 +160,7 @@ def encode(
         if not plan:
             # Missing models are downloaded or reported here, not by workers.
             load_backend(prepared.backend, str(dataset))
-        resources = connect(address)
+        resources = _foreseen.resources(address) if plan else connect(address)
         workers = pool_size(prepared.config.run, resources)
         idle = idle_gpus_note(settings.codec.device, settings.run.gpus, resources, "run.gpus")
         if idle and settings.codec.codec == "vae":

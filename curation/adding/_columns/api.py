@@ -12,7 +12,7 @@ from faceloom.curation.adding._columns.run import MeasureRunner
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import measures_on_cpus
 from faceloom.errors import UserError
-from faceloom.runtime import logs
+from faceloom.runtime import _foreseen, logs
 from faceloom.runtime._calls import calling, expanded, overrides_of
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
@@ -64,7 +64,7 @@ def carry_out(
     for plan in plans:
         name, workers = plan.record.name, 0
         if plan.left:
-            resources = connect(address)
+            resources = _foreseen.resources(address) if plan_only else connect(address)
             workers = plan.pool_size(resources)
             if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
                 say(f"note: {note}")

@@ -1,0 +1,59 @@
+"""What a build does not do before its first clip."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+import ray
+
+from tests import fetched
+from tests.e2e.command import environment_with
+
+SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
+WORKERS = """
+from pathlib import Path
+from faceloom.building._request import Request
+from faceloom.curation.exports.cutting import CutWorker
+from faceloom.curation.workers import FaceWork, FlowWork
+
+request = Request(Path("footage"), Path("out"), "musubi")
+config = request.settings(request.target_settings())
+FaceWork(config), FlowWork(config)
+"""
+
+
+def imported(code, folder):
+    command = [sys.executable, "-P", "-c", f"{code}\nimport sys; print(*sys.modules)"]
+    done = subprocess.run(command, cwd=folder, env=environment_with(None), stdout=subprocess.PIPE, check=True)
+    return set(done.stdout.decode().split())
+
+
+def test_the_driver_starts_without_what_only_workers_or_the_audit_page_need(tmp_path):
+    assert imported("import faceloom.cli, faceloom.building._run", tmp_path) & SLOW == set()
+
+
+def test_workers_without_flow_and_tokens_start_without_torch(tmp_path):
+    fetched.model("face_landmarker")
+    assert imported(WORKERS, tmp_path) & {"torch", "transformers", "duckdb"} == set()
+
+
+@pytest.fixture
+def footage(tmp_path, monkeypatch):
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+    return shutil.copy(fetched.model("demo/man.mp4"), tmp_path)
+
+
+def test_a_plan_starts_no_ray_and_counts_the_hardware_as_ray_does(run, footage, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAY_OVERRIDE_RESOURCES", f'{{"CPU": 6, "GPU": 0, "memory": {64 << 30}}}')
+    code, told, _ = run("build", footage, "--out", tmp_path / "out", "--plan")
+    assert code == 0
+    assert "workers: 6 face, 6 flow on CPUs (the cluster has 6 CPU, 0 GPU, 64 GiB for workers)" in told
+
+
+def test_nor_does_the_plan_of_curate(run, footage, tmp_path):
+    manifest = tmp_path / "manifest.parquet"
+    assert run("ingest", "folder", "--root", tmp_path, "--out", manifest)[0] == 0
+    code, told, _ = run("curate", "--manifest", manifest, "--out", tmp_path / "out", "--plan")
+    assert (code, "1 in 1 block" in told) == (0, True)
