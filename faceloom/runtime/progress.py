@@ -199,12 +199,12 @@ def progress_display(console: Console, doing: str) -> Iterator[Callable[[Progres
         TextColumn(doing), BarColumn(), MofNCompleteColumn(), TaskProgressColumn(), TimeElapsedColumn(), console=console
     )
     task = bar.add_task("", total=None)
-    with Live(bar, console=console, refresh_per_second=4) as live:
+    with Live(bar, console=console, refresh_per_second=1) as live:
 
         def show(progress: Progress) -> None:
             bar.update(task, total=progress.clips, completed=progress.decided)
             told = Text("\n".join(f"  {line}" for line in describe(progress.state())))
-            live.update(Group(bar, told))
+            live.update(Group(bar, told), refresh=True)
 
         yield show
 
