@@ -28,22 +28,31 @@ class Gpu:
 
 
 def cores() -> int:
-    """The number of cores that this process may use, at least 1: less than the machine has, if a container limits it."""
+    """The number of cores that this process may use, at least 1: less than the machine has, in a container or a Slurm job."""
     quotas = [tuple(quota.split()) for quota in _limits("cpu", "cpu.max")]
     quotas += zip(_limits("cpu", "cpu.cfs_quota_us"), _limits("cpu", "cpu.cfs_period_us"), strict=False)
     limits = [int(quota) / int(period) for quota, period in quotas if quota not in ("max", "-1")]
-    return max(1, math.ceil(min([len(os.sched_getaffinity(0)), *limits])))
+    return max(1, math.ceil(min([len(os.sched_getaffinity(0)), *limits, _slurm("CPUS_ON_NODE") or math.inf])))
 
 
 def memory_bytes() -> int:
-    """The memory that this process may use: less than the machine has, if a container limits it."""
+    """The memory that this process may use: less than the machine has, in a container or a Slurm job."""
     limits = [*_limits("memory", "memory.max"), *_limits("memory", "memory.limit_in_bytes")]
     installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    return min([installed, *(int(limit) for limit in limits if limit != "max")])
+    # Not every Slurm uses control groups. Some kill a job that takes more, and some trust it.
+    job_mib = (
+        _slurm("MEM_PER_NODE")
+        or _slurm("MEM_PER_CPU") * _slurm("CPUS_ON_NODE")
+        or _slurm("MEM_PER_GPU") * _slurm("GPUS_ON_NODE")
+    )
+    return min([installed, job_mib << 20 or installed, *(int(limit) for limit in limits if limit != "max")])
 
 
 def gpus() -> tuple[Gpu, ...]:
-    """The NVIDIA GPUs of this machine. Asks ``nvidia-smi``, or torch if there is a driver but no such program."""
+    """The NVIDIA GPUs of this machine. Asks ``nvidia-smi``, or torch if there is a driver but no such program.
+
+    If ``CUDA_VISIBLE_DEVICES`` chooses some by number, as Slurm does, only these count.
+    """
     try:
         told = subprocess.run(
             # `nvidia-smi --help-query-gpu` describes the fields. Memory is in MiB.
@@ -56,6 +65,9 @@ def gpus() -> tuple[Gpu, ...]:
     except (OSError, subprocess.SubprocessError):
         return _gpus_of_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
     rows = [row for row in csv.reader(told.stdout.splitlines(), skipinitialspace=True) if len(row) == 4]
+    chosen = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
+    if all(number.isdecimal() and int(number) < len(rows) for number in chosen):
+        rows = [rows[int(number)] for number in chosen]
     return tuple(Gpu(name, _number(total), _number(free), driver) for name, total, free, driver in rows)
 
 
@@ -74,6 +86,11 @@ def _gpus_of_torch() -> tuple[Gpu, ...]:
 def _number(text: str) -> int | None:
     """A number of ``nvidia-smi``, which writes ``[N/A]`` for what a GPU does not tell, such as memory that it shares."""
     return int(text) if text.isdecimal() else None
+
+
+def _slurm(name: str) -> int:
+    """A number that Slurm tells its jobs, as ``man sbatch`` lists them. 0 if there is none, which also means "no limit"."""
+    return _number(os.environ.get(f"SLURM_{name}", "")) or 0
 
 
 def _limits(controller: str, file: str) -> Iterator[str]:
