@@ -3,7 +3,7 @@
 #   make test          run the tests in three processes; each takes whole files, so that fixtures of a module are made once
 #   make test-quick    run the light tests of every package, in three minutes; tests/quick.py has the rule
 #   make test-slow     run the tests that `make test` leaves out because they take long and quicker ones cover most of them;
-#                      this downloads SigLIP, and DiffSynth-Studio into a temporary folder
+#                      this installs Slurm, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make lint          run ruff and mypy
 #   make bench         compare with other projects and with bare kernels
@@ -23,10 +23,12 @@ TESTS_PACKAGES := libegl1 libgles2
 # The tests of the audit page need one of these browsers.
 BROWSERS := chromium chromium-browser google-chrome
 
+SLURM_PROGRAMS := munged slurmctld slurmd sbatch
+
 # Where a model's makers cannot be reached, as in CI, tests and demo take a third party's copy with the same sha256.
 models demo: export FACELOOM_THIRD_PARTY_MODELS ?= 1
 
-.PHONY: setup demo test test-quick test-slow test-lowest bench lint models machine browser
+.PHONY: setup demo test test-quick test-slow test-lowest bench lint models machine browser slurm
 
 setup: $(VENV)/installed
 
@@ -63,6 +65,19 @@ browser:
 	  exit 1; \
 	fi
 
+# The test starts a Slurm of its own, and needs none of the package's services.
+slurm:
+	@PATH="$$PATH:/usr/sbin"; for name in $(SLURM_PROGRAMS); do command -v $$name >/dev/null || missing=$$name; done; \
+	[ -z "$$missing" ] || \
+	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
+	  apt-get update -q && \
+	  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-upgrade --no-install-recommends slurm-wlm; \
+	else \
+	  echo "The tests of the files in slurm/ need these programs: $(SLURM_PROGRAMS)"; \
+	  echo "On Debian: sudo apt-get install slurm-wlm"; \
+	  exit 1; \
+	fi
+
 models: setup
 	$(BIN)/faceloom models fetch
 
@@ -77,7 +92,7 @@ test: models browser
 test-quick: models
 	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -p tests.quick -n 2 --dist loadfile -q
 
-test-slow: models
+test-slow: models slurm
 	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny
 	$(BIN)/python -m pytest -m slow
 

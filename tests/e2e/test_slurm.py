@@ -1,0 +1,230 @@
+"""The files in ``slurm/``, as they are shipped, on a real Slurm. Each job takes one of the two cores of both nodes."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+import yaml
+
+from faceloom.training.checkpoint import latest_checkpoint
+from tests.e2e.command import BARE, CHEAP_SETTINGS, committed, environment_with, lives, tree
+from tests.e2e.test_train import reported
+from tests.slurm import NODES, running
+from tests.training.datasets import add_latents, write_base
+from tests.training.test_run import CONFIG, JOINT, MOTION, metrics
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+FILES = Path(__file__).parents[2] / "slurm"
+MEMORY_MIB = 3072
+SMALL = ("--nodes=2", "--ntasks-per-node=1", "--cpus-per-task=1", f"--mem={MEMORY_MIB}M")
+ASK_RAY = "import sys, ray; print(len(ray._raylet.GcsClient(sys.argv[1]).get_all_node_info(timeout=60)), 'nodes')"
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    with running(environment_with({"PATH": path, "RAY_worker_niceness": "0"})) as slurm:
+        yield slurm
+
+
+@pytest.fixture
+def slurm(cluster):
+    yield cluster
+    cluster.cancel_all()
+
+
+@pytest.fixture
+def folder(tmp_path):
+    """Where jobs are submitted."""
+    (tmp_path / "Ann's $work").mkdir()
+    return tmp_path / "Ann's $work"
+
+
+@pytest.fixture
+def temporary():
+    """The jobs' ``TMPDIR``: short enough for Ray's sockets."""
+    with TemporaryDirectory(dir="/tmp") as name:
+        yield Path(name)
+
+
+def submit_build(slurm, folder, temporary, name, *options):
+    (folder / f"gate of {name}").mkdir()
+    settings = (*CHEAP_SETTINGS, "run.face.workers=2", "run.face.cpus=0.75", "run.flow.cpus=0.25")
+    settings += ("run.block_clips=1", "run.face.deadline_s=1200")
+    return slurm.submit(
+        folder,
+        *(*SMALL, *options, FILES / "build.sbatch", "my footage", "--out", f"out of {name}", "--config", "demo"),
+        *(word for setting in settings for word in ("--set", setting)),
+        *(*BARE, "--measure", f"{Path(__file__).with_name('slurm_gate.py')}:Gate"),
+        GATE=str(folder / f"gate of {name}"),
+        TMPDIR=str(temporary),
+    )
+
+
+def calls(folder, name):
+    return [json.loads(path.read_text()) for path in sorted((folder / f"gate of {name}").glob("*.json"))]
+
+
+def ask_ray(address, **variables):
+    return subprocess.run(
+        [sys.executable, "-c", ASK_RAY, address], env=environment_with(variables), capture_output=True, text=True
+    )
+
+
+def assert_own_cores(*jobs):
+    """All processes of a job are on one core, which is not the other job's."""
+    cores = [{core for process in job.processes() for core in process.cpu_affinity()} for job in jobs]
+    assert [len(of_job) for of_job in cores] == [1, 1]
+    assert cores[0] != cores[1]
+
+
+def test_a_build_is_requeued_twice_beside_another_and_ends_with_its_bytes(slurm, folder, temporary, footage):
+    (folder / "my footage").mkdir()
+    video = Path(footage["talking_man.mp4"].path).read_bytes()
+    for number in range(3):
+        (folder / f"my footage/take {number}.mp4").write_bytes(video + b"\0\0\0\x08free" * number)
+    calm = submit_build(slurm, folder, temporary, "calm")
+    hit = submit_build(slurm, folder, temporary, "hit", "--gpus-per-node=1")
+    dataset = folder / "out of hit/dataset"
+    # One clip is done, and a worker on each node is in the middle of another.
+    for job, name in ((calm, "calm"), (hit, "hit")):
+        job.wait_until(lambda name=name: len(calls(folder, name)) == 3)
+    hit.wait_until(lambda: committed(dataset.glob("ledger/*.parquet")))
+    before = committed(dataset.glob("ledger/*.parquet"))
+
+    # Each cluster has what its job was given, and no more.
+    assert_own_cores(calm, hit)
+    for name, gpus in (("calm", 0), ("hit", 1)):
+        assert {call["node"] for call in calls(folder, name)} == set(NODES)
+        nodes = calls(folder, name)[0]["nodes"]
+        sizes = [(node["CPU"], node.get("GPU", 0), node["memory"] + node["object_store_memory"]) for node in nodes]
+        assert sizes == [(1, gpus, MEMORY_MIB << 20)] * 2
+
+    # It answers only to its own token, which `ps` does not show.
+    own, other = (job.tasks()[0].environ() for job in (calm, hit))
+    address, token = own["RAY_ADDRESS"], own["RAY_AUTH_TOKEN"]
+    assert ask_ray(address, RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=token).stdout == "2 nodes\n"
+    for variables in (
+        {"RAY_AUTH_MODE": "disabled"},
+        {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": other["RAY_AUTH_TOKEN"]},
+    ):
+        assert "AuthenticationError" in ask_ray(address, **variables).stderr
+    bystanders = calm.processes()
+    assert not [process for process in bystanders if token in " ".join(process.cmdline())]
+
+    # The time limit comes near: the build gives up its lease, and the job requeues itself.
+    stopped, folders = hit.processes(), set(temporary.glob("ray*"))
+    assert (dataset / "driver.json").exists()
+    hit.end_in(minutes=2)
+    hit.wait_for_requeue(1)
+    assert not (dataset / "driver.json").exists()
+    assert "Traceback" not in hit.output()
+    hit.wait_until(lambda: not any(map(lives, stopped)))
+
+    # It is requeued without a warning, as by an operator or a more urgent job.
+    hit.wait_until(lambda: len(calls(folder, "hit")) == 5)
+    slurm.run("scontrol", "requeue", hit.id)
+    hit.wait_for_requeue(2)
+    hit.wait_until(lambda: hit["JobState"] != "COMPLETING")
+
+    for name in ("calm", "hit"):
+        (folder / f"gate of {name}/open").touch()
+    assert calm.end() == ("COMPLETED", 0, 0), calm.output()
+    assert hit.end() == ("COMPLETED", 0, 2), hit.output()
+    assert len(calls(folder, "calm")) == 3, "the other job lost a worker"
+    assert committed(dataset.glob("ledger/*.parquet")).items() > before.items()
+    assert len(list(dataset.glob("shards/*.base.tar"))) == 3
+    assert tree(dataset) == tree(folder / "out of calm/dataset")
+    assert len(folders) == 8, "each of four nodes has one for logs and one for large objects"
+    assert not folders & set(temporary.iterdir())
+
+
+def test_a_build_with_bad_input_fails_with_its_message_and_is_not_requeued(slurm, folder, temporary):
+    job = submit_build(slurm, folder, temporary, "bad")
+    assert job.end() == ("FAILED", 2, 0), job.output()
+    assert re.search("^error: .*my footage", job.output(), re.MULTILINE)
+    assert not list(temporary.glob("ray*"))
+
+
+def test_a_training_is_requeued_beside_another_and_ends_with_its_bytes(slurm, folder):
+    write_base(folder / "my data", [(True, True), (True, True)])
+    add_latents(folder / "my data")
+    stages = [MOTION | {"steps": 10}, JOINT | {"steps": 10, "strategy": "fsdp"}]
+    (folder / "tiny.yaml").write_text(yaml.safe_dump({"train": CONFIG | {"stages": stages}}))
+    command = (*SMALL, "--gpus-per-node=0", FILES / "train.sbatch", "--config", "tiny.yaml", "--data", "my data")
+    calm, hit = (slurm.submit(folder, *command, "--out", f"run of {name}") for name in ("calm", "hit"))
+    runs = [folder / f"run of {name}" for name in ("calm", "hit")]
+    hit.wait_until(lambda: len(calm.tasks()) == len(hit.tasks()) == 2)
+    assert_own_cores(calm, hit)
+    assert [task.environ()["SLURMD_NODENAME"] for task in hit.tasks()] == list(NODES)
+
+    # The steps are so short that a rank has to wait for the signal. Slurm sends SIGCONT with it.
+    held = hit.tasks()[1]
+    hit.wait_until(lambda: reported(runs[1]), every_s=0.01)
+    held.suspend()
+    hit.end_in(minutes=10)
+    hit.wait_for_requeue(1)
+    step = latest_checkpoint(runs[1] / "checkpoints").step
+    assert step == reported(runs[1])[-1] < 20
+
+    assert calm.end() == ("COMPLETED", 0, 0), calm.output()
+    assert hit.end() == ("COMPLETED", 0, 1), hit.output()
+    assert f"stopped by a signal after step {step};" in hit.output()
+    losses = [[(line["step"], line["loss"]) for line in metrics(run) if "loss" in line] for run in runs]
+    assert [step for step, _ in losses[0]] == list(range(1, 21))
+    assert losses[0] == losses[1]
+    # The other files of a checkpoint hold its path and a random id.
+    last = [[part.read_bytes() for part in sorted(run.glob("checkpoints/step-00000020/*.distcp"))] for run in runs]
+    assert len(last[0]) == 2, "each rank saves a part"
+    assert last[0] == last[1]
+
+
+def submit_stand_in(slurm, folder, file, script, *options, **variables):
+    """A job in which ``faceloom`` is a shell script."""
+    (folder / "faceloom").write_text(f"#!/bin/sh\n{script}\n")
+    (folder / "faceloom").chmod(0o755)
+    path = f"{folder}:{slurm.environment['PATH']}"
+    return slurm.submit(folder, *SMALL, *options, FILES / file, PATH=path, **variables)
+
+
+def test_each_rank_of_a_node_finds_its_gpu_and_a_hung_run_is_requeued(slurm, folder):
+    script = (
+        'echo "rank $RANK/$WORLD_SIZE: $LOCAL_RANK of $CUDA_VISIBLE_DEVICES"; [ "$SLURM_RESTART_COUNT" ] || exit 75'
+    )
+    job = submit_stand_in(slurm, folder, "train.sbatch", script, "--ntasks-per-node=2", "--gpus-per-node=2")
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
+    assert set(re.findall("rank .*", job.output())) == {f"rank {rank}/4: {rank % 2} of 0,1" for rank in range(4)}
+
+
+def test_ranks_have_time_to_save_when_a_run_is_stopped_for_good(slurm, folder):
+    script = 'trap "sleep $((RANK * 6)); echo saved; exit 143" TERM; echo at work; while :; do sleep 1; done'
+    job = submit_stand_in(slurm, folder, "train.sbatch", script, "--gpus-per-node=0")
+    job.wait_until(lambda: job.output().count("at work") == 2)
+    slurm.run("scontrol", "update", f"JobId={job.id}", "Requeue=0")
+    slurm.run("scancel", "--signal=TERM", job.id)
+    state, _, requeued = job.end()
+    assert (state, requeued, job.output().count("saved")) == ("FAILED", 0, 2), job.output()
+
+
+@pytest.mark.parametrize("file", ["build.sbatch", "train.sbatch"])
+def test_a_job_does_not_requeue_itself_for_ever(slurm, folder, file):
+    script = 'trap "exit 0" TERM; kill -TERM $PPID; while :; do sleep 1; done' if "build" in file else "exit 143"
+    job = submit_stand_in(slurm, folder, file, script, "--nodes=1", "--gpus-per-node=0", SLURM_RESTART_COUNT="20")
+    assert job.end() == ("FAILED", 143, 0), job.output()
+
+
+@pytest.mark.parametrize("file", ["build.sbatch", "train.sbatch"])
+def test_a_cancelled_job_stays_cancelled(slurm, folder, file):
+    job = submit_stand_in(slurm, folder, file, "echo at work; exec sleep 600", "--nodes=1", "--gpus-per-node=0")
+    job.wait_until(lambda: "at work" in job.output())
+    processes = job.processes()
+    slurm.run("scancel", job.id)
+    state, _, requeued = job.end()
+    assert (state, requeued) == ("CANCELLED", 0)
+    job.wait_until(lambda: not any(map(lives, processes)))
