@@ -6,6 +6,7 @@ from collections import defaultdict
 import ray
 from ray._private.resource_and_label_spec import ResourceAndLabelSpec
 
+from faceloom.runtime._node_size import unseen_limits
 from faceloom.runtime.cluster import connect
 
 
@@ -15,7 +16,8 @@ def nodes(address: str | None) -> list[dict[str, float]]:
         connect(address)
         return [node["Resources"] for node in ray.nodes() if node["Alive"]]
     # As a new node counts them, with the limits of a container and CUDA_VISIBLE_DEVICES.
-    found = ResourceAndLabelSpec().resolve(is_head=True).to_resource_dict()
+    limits = {name.lstrip("_"): amount for name, amount in unseen_limits().items()}  # ray.init has `_memory`
+    found = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()
     return [{kind: float(amount) for kind, amount in found.items()}]
 
 

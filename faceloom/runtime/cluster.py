@@ -15,6 +15,7 @@ import ray
 from faceloom.errors import UserError
 from faceloom.host.user_folders import in_home
 from faceloom.runtime._lean_node import lean
+from faceloom.runtime._node_size import unseen_limits
 from faceloom.runtime._slow_start import patient
 
 _SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
@@ -57,7 +58,7 @@ def _start_here(variables: dict[str, str]) -> None:
     if in_home(".ray/auth_token") is None:
         os.environ.setdefault("RAY_AUTH_TOKEN", secrets.token_hex(32))  # else Ray would write one there
     with patient(), lean(variables, Path.cwd()), _own_modules_only():
-        _start(address="local", **folders)
+        _start(address="local", **folders, **unseen_limits())
 
 
 def _unless_of_job(variables: dict[str, str]) -> dict[str, str]:

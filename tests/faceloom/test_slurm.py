@@ -1,0 +1,44 @@
+"""What needs no Slurm: a local Ray in a job, and the launcher's refusals. ``tests/e2e/test_slurm.py`` has the rest."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from tests.e2e.command import environment_with
+
+STEP = {"SLURM_PROCID": "0", "SLURM_STEP_NUM_TASKS": "2", "SLURM_STEP_NUM_NODES": "2"}
+CLUSTER = {"RAY_ADDRESS": "127.0.0.1:1", "RAY_AUTH_TOKEN": "0" * 64}
+RESOURCES = """
+import json
+from faceloom.runtime import _foreseen, cluster
+print(json.dumps([_foreseen.resources(None), cluster.connect(None)]))
+"""
+
+
+def python(*arguments, **variables):
+    return subprocess.run([sys.executable, *arguments], env=environment_with(variables), capture_output=True, text=True)
+
+
+@pytest.mark.e2e
+def test_a_local_ray_and_its_plan_keep_to_the_job():
+    done = python("-c", RESOURCES, SLURM_CPUS_ON_NODE="1", SLURM_MEM_PER_NODE="2048")
+    assert done.returncode == 0, done.stderr
+    sizes = [(found["CPU"], found["memory"] + found["object_store_memory"]) for found in json.loads(done.stdout)]
+    assert sizes == [(1, 2**31)] * 2
+
+
+@pytest.mark.parametrize(
+    ("changes", "told"),
+    [
+        ({"RAY_AUTH_TOKEN": ""}, "lacks RAY_AUTH_TOKEN; start it with srun"),
+        ({"SLURM_STEP_NUM_TASKS": ""}, "lacks SLURM_STEP_NUM_TASKS; start it with srun"),
+        ({"SLURM_STEP_NUM_TASKS": "16"}, "there are 16 tasks, but each node needs exactly one"),
+        ({"RAY_ADDRESS": "auto"}, "RAY_ADDRESS is auto; set it to HOST:PORT"),
+    ],
+)
+def test_the_launcher_says_what_is_wrong_with_its_start(changes, told):
+    done = python("-m", "faceloom.slurm", "true", **STEP | CLUSTER | changes)
+    assert done.returncode == 2
+    assert told in done.stderr
