@@ -21,7 +21,7 @@ port=$(python -c 'import socket; print(socket.create_server(("", 0)).getsockname
 export RAY_AUTH_TOKEN=$token RAY_ADDRESS=$(hostname):$port
 
 status=0
-srun --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=60 \
+srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=60 \
     python -P -m faceloom.slurm faceloom build "$@" || status=$?
 
 # 143: stopped by a signal. "Incomplete" leaves a cancelled job alone.

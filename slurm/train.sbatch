@@ -22,7 +22,7 @@ export MASTER_ADDR=$(hostname) MASTER_PORT=$port OMP_NUM_THREADS=$SLURM_CPUS_PER
 
 # When one rank has ended, the others get two minutes.
 status=0
-srun --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c '
+srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c '
     export RANK=$SLURM_PROCID LOCAL_RANK=$SLURM_LOCALID WORLD_SIZE=$SLURM_NTASKS
     exec faceloom train --resume "$@"' rank "$@" || status=$?
 

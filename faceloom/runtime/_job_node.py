@@ -107,7 +107,8 @@ class JobNode:
 def refuses(address: tuple[str, int]) -> bool | None:
     """Whether the machine at ``address`` says that nothing listens there. None if it cannot be reached."""
     try:
-        socket.create_connection(address, timeout=_ANSWER_S).close()
+        # One address only: of a host with several, another one's error could hide the refusal.
+        socket.create_connection((socket.gethostbyname(address[0]), address[1]), timeout=_ANSWER_S).close()
     except ConnectionRefusedError:
         return True
     except OSError:
