@@ -178,9 +178,9 @@ def read_fragments(paths: Sequence[Path], columns: list[str] | None) -> Iterator
     """The fragments at ``paths`` with those of ``columns`` that they have. Raises errors like :func:`read_ledger`."""
     for fragment, source in parquet_sources(paths):
         try:
-            # Takes half the time of pq.read_table, which matters with thousands of fragments.
-            with pq.ParquetFile(source) as file:
-                yield file.read(columns=columns)
+            # Takes half the time of pq.read_table, which matters with thousands of fragments. Threads only cost.
+            with pq.ParquetFile(source, pre_buffer=False) as file:
+                yield file.read(columns=columns, use_threads=False)
         except (pa.ArrowException, OSError) as error:
             raise UserError(
                 f"{fragment} cannot be read ({error}); delete it and run the same `faceloom curate` command again, "

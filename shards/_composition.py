@@ -1,6 +1,6 @@
 """What a dataset is made of: the shares of its kept time in each category."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import numpy as np
@@ -80,23 +80,35 @@ def duration(seconds: float) -> str:
     return f"{seconds / size:,.1f} {unit}"
 
 
+def sums_of(category: Category, seconds: Mapping[str, np.ndarray]) -> pa.Table:
+    """A row for each value that occurs: its ``name``, its ``samples``, and the sum of each kind of ``seconds``."""
+    size = len(category.names)
+    sums = {key: np.bincount(category.codes, each, size).astype(np.float64) for key, each in seconds.items()}
+    table = pa.table({"name": category.names, "samples": np.bincount(category.codes, minlength=size), **sums})
+    return table.filter(pc.greater(table["samples"], 0))
+
+
+def shares_of(sums: Iterable[pa.Table], total_s: float, top: int) -> dict[str, Any]:
+    """A category of :func:`composition`, from tables like that of :func:`sums_of` that have no name in common."""
+    total_s, order = total_s or 1.0, [("seconds", "descending"), ("name", "ascending")]
+    best: list[pa.Table] = []
+    distinct, samples, seconds = 0, 0, 0.0
+    for some in sums:
+        rounded = {key: np.round(some[key].to_numpy(), 3) for key in some.column_names[2:]}
+        share = np.round(some["seconds"].to_numpy() / total_s, 6)
+        table = pa.table({"name": some["name"], "samples": some["samples"], **rounded, "share": share})
+        table = pa.concat_tables([*best, table]).combine_chunks()
+        first = pc.select_k_unstable(table, top, order).to_numpy() if top and len(table) else np.zeros(0, np.int64)
+        rest = np.ones(len(table), bool)
+        rest[first] = False
+        best = [table.take(first)]
+        distinct += int(rest.sum())
+        samples += int(table["samples"].to_numpy()[rest].sum())
+        seconds += float(table["seconds"].to_numpy()[rest].sum())
+    values, seconds = best[0].to_pylist() if best else [], round(seconds, 3)
+    others = {"distinct": distinct, "samples": samples, "seconds": seconds, "share": round(seconds / total_s, 6)}
+    return {"distinct": len(values) + distinct, "values": values, "others": others}
+
+
 def _shares(category: Category, seconds: np.ndarray, top: int, more: dict[str, np.ndarray]) -> dict[str, Any]:
-    size, total = len(category.names), float(seconds.sum()) or 1.0
-    sums = {key: np.bincount(category.codes, each, size) for key, each in ({"seconds": seconds} | more).items()}
-    table = pa.table(
-        {
-            "name": category.names,
-            "samples": np.bincount(category.codes, minlength=size),
-            **{key: np.round(each, 3) for key, each in sums.items()},
-            "share": np.round(sums["seconds"] / total, 6),
-        }
-    )
-    table = table.filter(pc.greater(table["samples"], 0)).sort_by([("seconds", "descending"), ("name", "ascending")])
-    rest = table.slice(top)
-    rest_s = round(pc.sum(rest["seconds"], min_count=0).as_py(), 3)
-    others = {"samples": pc.sum(rest["samples"], min_count=0).as_py(), "seconds": rest_s}
-    return {
-        "distinct": len(table),
-        "values": table.slice(0, top).to_pylist(),
-        "others": {"distinct": len(rest), **others, "share": round(rest_s / total, 6)},
-    }
+    return shares_of([sums_of(category, {"seconds": seconds} | more)], float(seconds.sum()), top)

@@ -160,9 +160,13 @@ def usable_measures(root: Path, base: DatasetRecord, sql: str) -> list[MeasureRe
     return [record for record in records if not record.shortfall(base)]
 
 
-def read_values(root: Path, record: MeasureRecord) -> pa.Table:
-    """The rows of all parts that the record lists. Raises :class:`UserError` if a file is not as it was written."""
-    tables = (read_part(root, record, part) for part in range(len(record.parts)))
+def read_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
+    """The rows of the parts that the record lists: all, or those among ``parts``.
+
+    Raises :class:`UserError` if a file is not as it was written.
+    """
+    listed = range(len(record.parts))
+    tables = (read_part(root, record, part) for part in (listed if parts is None else parts) if part in listed)
     return pa.concat_tables([record.arrow_schema.empty_table(), *tables])
 
 

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards import receipts
-from faceloom.shards._measures import read_measures, read_part
+from faceloom.shards._measures import MeasureRecord, read_measures, read_part
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.relations import find_relations, related
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
@@ -92,6 +92,22 @@ class Traits:
         return np.asarray(pc.is_in(self.clip_id, clips).to_numpy(zero_copy_only=False), bool)
 
 
+@dataclass(frozen=True)
+class Samples:
+    """What the kept ``rows`` of a ledger say by themselves. ``categories`` lacks the person, who depends on other rows.
+
+    ``name`` is that of the person if the sample is ``named``, or else of one that it may show.
+    """
+
+    rows: pa.Table
+    seconds: _Floats
+    categories: Mapping[str, Category]
+    source: pa.ChunkedArray
+    track: pa.ChunkedArray
+    name: pa.ChunkedArray
+    named: pa.ChunkedArray
+
+
 def read_traits(root: Path, record: DatasetRecord) -> Traits:
     """The traits of all samples that are kept and not taken down. Raises :class:`UserError` if a file cannot be read."""
     columns = list(dict.fromkeys([*_SCHEMA.names, *receipts.COLUMNS, "outcome", "stretches"]))
@@ -126,25 +142,73 @@ def ledger_fragments(root: Path, columns: list[str] | None = None) -> Iterable[p
 
 def traits_of(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) -> Traits:
     """Like :func:`read_traits`, for a ledger that is read already."""
-    rows, stretches = _kept(fragments, receipts.kept_out(root))
+    measures, unfinished = language_measures(root, record)
+    languages = (
+        pa.concat_tables(read_part(root, each, part).select(["clip_id", _LANGUAGE]) for part in range(len(each.parts)))
+        for each in measures
+    )
+    samples = samples_of(fragments, receipts.kept_out(root), record.config, languages)
+    person, known, notes = _people(root, samples)
+    return Traits(
+        clip_id=samples.rows["clip_id"].combine_chunks(),
+        seconds=samples.seconds,
+        categories={"person": Category.of(person), **samples.categories},
+        known=known,
+        track=Category.of(samples.track),
+        notes=(*notes, *unfinished),
+    )
+
+
+def samples_of(
+    fragments: Iterable[pa.Table],
+    taken_down: receipts.KeptOut,
+    config: Mapping[str, Any],
+    languages: Iterable[pa.Table],
+) -> Samples:
+    """The samples in ``fragments``. ``languages`` are the values of the :func:`language_measures`."""
+    rows, stretches = _kept(fragments, taken_down)
     numbers = {name: np.asarray(rows[name].to_numpy(), np.float64) for name in _NUMBERS}
     source = _within_dataset(rows, pc.coalesce(rows["duplicate_of"], rows["source_key"]))
-    person, known, notes = _people(root, rows, source)
-    language, unfinished = _language(root, record, rows)
-    return Traits(
-        clip_id=rows["clip_id"].combine_chunks(),
-        seconds=_seconds(rows, numbers, stretches, record.config),
+    named, maybe = (_within_dataset(rows, rows[name]) for name in ("person_id", "may_show"))
+    language = _filled(rows[_LANGUAGE])
+    for values in languages:
+        later = values[_LANGUAGE].take(pc.index_in(rows["clip_id"], values["clip_id"].combine_chunks()))
+        language = pc.coalesce(_filled(later), language)
+    return Samples(
+        rows,
+        seconds=_seconds(rows, numbers, stretches, config),
         categories={
-            "person": Category.of(person),
             "source": Category.of(source),
             "pose": _pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"]),
             "expression": _binned(numbers["expression_activity"], *_EXPRESSIONS),
-            "framing": _binned(_face_share(numbers, record.config), *_FRAMINGS),
+            "framing": _binned(_face_share(numbers, config), *_FRAMINGS),
             "language": Category.of(language),
         },
-        known=known,
-        track=Category.of(pc.coalesce(rows["track"], rows["of_clip"], rows["clip_id"])),
-        notes=(*notes, *unfinished),
+        source=source,
+        track=pc.coalesce(rows["track"], rows["of_clip"], rows["clip_id"]),
+        name=pc.coalesce(named, maybe),
+        named=named.is_valid(),
+    )
+
+
+def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRecord], list[str]]:
+    """The measures that say which language a sample has, and notes on those that lack some."""
+    usable, notes = [], []
+    for measure in read_measures(root):
+        if not any(column.name == _LANGUAGE and column.kind == "text" for column in measure.columns):
+            continue
+        if why := measure.shortfall(record):
+            notes.append(f"some languages are not known: {why}")
+        if measure.complete and measure.parts and (measure.declaration is None or measure.is_of(record)):
+            usable.append(measure)
+    return usable, notes
+
+
+def unnamed_note(root: Path) -> str:
+    """What to say if a person is only known as :data:`IN_SOURCE`."""
+    return (
+        "the unnamed people of a source count as one person, and as another one in each other source; "
+        f"to match them across sources, run: faceloom copies {root}"
     )
 
 
@@ -188,48 +252,29 @@ def _within_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(rows["dataset"].fill_null(""), _filled(names), "/")
 
 
-def _people(root: Path, rows: pa.Table, source: pa.ChunkedArray) -> tuple[pa.ChunkedArray, Category, list[str]]:
+def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, list[str]]:
     """Who each sample counts for, how that is known, and notes.
 
     Unnamed people who cannot be told apart count as one, so that a cap errs on the safe side.
+    ``_running_composition.py`` has the same in SQL.
     """
-    named, maybe = (_within_dataset(rows, rows[name]) for name in ("person_id", "may_show"))
-    name = pc.coalesce(named, maybe)
+    rows, name = samples.rows, samples.name
     relations = find_relations(root)
     group = pa.chunked_array([pa.nulls(len(rows), pa.string())])
     if relations is not None:
         group = related(rows, relations)["person_group"]
-    unit = pc.coalesce(group, source.fill_null(UNKNOWN))
+    unit = pc.coalesce(group, samples.source.fill_null(UNKNOWN))
     # Where a group or source has only one name, its unnamed samples may show that person, too.
     names = pa.table({"unit": unit, "name": name}).drop_null().group_by("unit").aggregate([("name", "min_max")])
     first, last = (pc.struct_field(names["name_min_max"], end) for end in ("min", "max"))
     only = pc.if_else(pc.equal(first, last), first, None)
     name = pc.coalesce(name, only.take(pc.index_in(unit, names["unit"].combine_chunks())))
-    grounds = np.select([each.is_valid().to_numpy() for each in (named, name, group)], [0, 1, 2], 3).astype(np.int32)
+    cases = [each.to_numpy() for each in (samples.named, name.is_valid(), group.is_valid())]
+    grounds = np.select(cases, [0, 1, 2], 3).astype(np.int32)
     known = Category(grounds, pa.array([NAMED, MAY_SHOW, IN_GROUP, IN_SOURCE]))
-    notes = []
-    if np.any(grounds == 3):
-        notes.append(
-            "the unnamed people of a source count as one person, and as another one in each other source; "
-            f"to match them across sources, run: faceloom copies {root}"
-        )
+    notes = [unnamed_note(root)] if np.any(grounds == 3) else []
     unnamed = pc.binary_join_element_wise(pa.chunked_array([known.names.take(pa.array(grounds))]), unit, " ")
     return pc.coalesce(name, unnamed), known, notes
-
-
-def _language(root: Path, record: DatasetRecord, rows: pa.Table) -> tuple[pa.ChunkedArray, list[str]]:
-    language, notes = _filled(rows[_LANGUAGE]), []
-    for measure in read_measures(root):
-        if not any(column.name == _LANGUAGE and column.kind == "text" for column in measure.columns):
-            continue
-        if why := measure.shortfall(record):
-            notes.append(f"some languages are not known: {why}")
-        if measure.complete and measure.parts and (measure.declaration is None or measure.is_of(record)):
-            parts = (read_part(root, measure, part) for part in range(len(measure.parts)))
-            values = pa.concat_tables(part.select(["clip_id", _LANGUAGE]) for part in parts)
-            later = values[_LANGUAGE].take(pc.index_in(rows["clip_id"], values["clip_id"].combine_chunks()))
-            language = pc.coalesce(_filled(later), language)
-    return language, notes
 
 
 def _pose(yaw: _Floats, pitch: _Floats) -> Category:

@@ -6,7 +6,7 @@ clips are asked for or chosen. So neither the dataset nor what was made of it ch
 Where a clip of the manifest has tracks, each counts as a clip here: they may be different people.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -145,6 +145,19 @@ def find_relations(root: Path) -> pa.Table | None:
         return pq.read_table(parquet_source(path))
     except FileNotFoundError:
         return None
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(f"{path} cannot be read ({error}); run: faceloom copies {root}") from None
+
+
+def _batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
+    """These ``columns`` of :func:`find_relations`, some rows at a time."""
+    path = root / RELATIONS_NAME
+    try:
+        with pq.ParquetFile(parquet_source(path), pre_buffer=False) as file:
+            for batch in file.iter_batches(columns=columns, use_threads=False):
+                yield pa.Table.from_batches([batch])
+    except FileNotFoundError:
+        return
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{path} cannot be read ({error}); run: faceloom copies {root}") from None
 

@@ -1,55 +1,57 @@
 """Reads the stretches of a dataset, a few thousand rows of its ledger at a time."""
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.spans import Ints
+from faceloom.curation._batches import PART, Fragments
+from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
 from faceloom.curation._time.table import COLUMNS, Spans, conformed, stretch_table
-from faceloom.curation.ledger import read_fragments
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field
 
 LOOKED_UP = 200
 """For so many clips without ``stretches``, the place of the first sample is read from its shard."""
-_BATCH_ROWS = 16_384
 
 
 def stretch_batches(dataset: Path) -> Iterator[pa.Table]:
     """All stretches of ``dataset``, in tables that each have whole sources; see :func:`stretch_table`.
 
-    Memory holds a batch, the rows of sources that continue in a later one, and a few numbers per source. Raises
-    :class:`UserError` if the ledger cannot be read.
+    Memory holds a few batches, and a few numbers per source. Raises :class:`UserError` if the ledger cannot be read.
+    """
+    fragments, survey = Fragments(dataset), SourceSurvey()
+    for batch in fragments.batches(KEYS):
+        survey.add(batch)
+    for _, stretches in rows_and_stretches(dataset, survey.finish(), fragments.batches(COLUMNS)):
+        yield stretches
+
+
+def rows_and_stretches(
+    dataset: Path, sources: Sources, batches: Iterable[pa.Table]
+) -> Iterator[tuple[pa.Table, pa.Table]]:
+    """Like :func:`stretch_batches`, for callers that read the ledger anyway: rows of whole sources, and their stretches.
+
+    ``batches`` need the :data:`COLUMNS`.
     """
     frames = window_frames(DatasetRecord.load(dataset))
-    paths = sorted((dataset / LEDGER_FOLDER).glob("part-*.parquet"))
-    sources, last = _last_batches(paths)
-    waiting: defaultdict[int, list[pa.Table]] = defaultdict(list)
     placed: dict[str, tuple[float, float]] = {}
-    tried = 0
 
-    def fragments() -> Iterator[pa.Table]:
-        nonlocal tried
-        for path, fragment in zip(paths, read_fragments(paths, COLUMNS), strict=True):
-            if tried < LOOKED_UP:
-                clips = unplaced(fragment)[: LOOKED_UP - tried]
-                placed.update(first_windows(dataset, int(path.stem.removeprefix("part-")), fragment, clips, frames))
-                tried += len(clips)
-            yield fragment
+    def looked_up() -> Iterator[pa.Table]:
+        left = LOOKED_UP
+        for batch in batches:
+            if left:
+                clips = unplaced(batch)[:left]
+                placed.update(places(dataset, batch, clips, frames))
+                left -= len(clips)
+            yield batch
 
-    for number, batch in enumerate(_batches(fragments())):
-        due = last[np.searchsorted(sources, _hashes(batch))]
-        for later in np.unique(due).tolist():
-            waiting[later].append(batch.filter(due == later))
-        if rows := waiting.pop(number, None):
-            yield stretch_table(pa.concat_tables(rows, promote_options="permissive"), frames, placed)
+    for rows in sources.whole(looked_up()):
+        yield rows, stretch_table(rows, frames, placed)
 
 
 def window_frames(record: DatasetRecord) -> int:
@@ -89,28 +91,11 @@ def first_windows(dataset: Path, part: int, ledger: pa.Table, clips: Sequence[st
     return spans
 
 
-def _last_batches(paths: Sequence[Path]) -> tuple[Ints, Ints]:
-    """The hashes of all sources, ascending, and the last batch that has a row of each."""
-    found = [np.unique(_hashes(batch)) for batch in _batches(read_fragments(paths, ["dataset", "source_key"]))]
-    numbers = np.repeat(np.arange(len(found)), [len(hashes) for hashes in found]) if found else np.zeros(0, np.int64)
-    sources, at = np.unique(np.concatenate([np.zeros(0, np.int64), *found])[::-1], return_index=True)
-    return sources, numbers[::-1][at]
-
-
-def _batches(fragments: Iterable[pa.Table]) -> Iterator[pa.Table]:
-    held: list[pa.Table] = []
-    rows = 0
-    for fragment in fragments:
-        held.append(fragment)
-        rows += len(fragment)
-        if rows >= _BATCH_ROWS:
-            yield pa.concat_tables(held, promote_options="permissive").combine_chunks()
-            held, rows = [], 0
-    if rows:
-        yield pa.concat_tables(held, promote_options="permissive").combine_chunks()
-
-
-def _hashes(rows: pa.Table) -> Ints:
-    """One per row, of its source key. Sources with the same hash only wait for each other."""
-    keys = rows["source_key"].combine_chunks().dictionary_encode()
-    return np.asarray(np.array([hash(key) for key in keys.dictionary.to_pylist()], np.int64)[keys.indices.to_numpy()])
+def places(dataset: Path, rows: pa.Table, clips: Sequence[str], frames: int) -> Spans:
+    """:func:`first_windows` of ``clips`` in any parts. ``rows`` of the ledger have them, and the column ``PART``."""
+    own = rows.select(["clip_id", PART]).filter(pc.is_in(rows["clip_id"], pa.array(clips, pa.string())))
+    spans: dict[str, tuple[float, float]] = {}
+    for part in pc.unique(own[PART]).to_pylist():
+        ids = own["clip_id"].filter(pc.equal(own[PART], part)).to_pylist()
+        spans |= first_windows(dataset, part, rows.filter(pc.equal(rows[PART], part)), ids, frames)
+    return spans

@@ -53,7 +53,8 @@ def stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spans) ->
     named = pc.is_in(rows["clip_id"], recorded["sample"].combine_chunks(), skip_nulls=True)
     others = rows.filter(pc.and_(pc.is_null(rows["stretches"]), pc.invert(named)))
     table = pa.concat_tables([recorded, *_derived(others, window_frames, first_windows)])
-    source, t0_s, t1_s = source_numbers(table), _floats(table["t0_s"]), _floats(table["t1_s"])
+    names = source_names(table)
+    source, t0_s, t1_s = _ints(names.indices), _floats(table["t0_s"]), _floats(table["t1_s"])
     kept, lane = _flags(pc.equal(table["outcome"], "kept")), _ints(table["lane"])
     person = np.unique(_numbers(table["clip_id"]) * (lane.max(initial=0) + 2) + lane + 1, return_inverse=True)[1]
     for name, seconds in {
@@ -61,17 +62,19 @@ def stretch_table(ledger: pa.Table, window_frames: int, first_windows: Spans) ->
         "person_seconds": np.where(lane < 0, 0.0, shares(person, t0_s, t1_s, kept)),
     }.items():
         table = table.set_column(SCHEMA.get_field_index(name), name, pa.array(seconds))
-    sources = pc.index_in(_source_names(table), pc.unique(_source_names(rows)))
-    return table.take(np.lexsort((person, t0_s, _ints(sources))))
+    sources = _ints(pc.index_in(names.dictionary, source_names(rows).dictionary))[source]
+    return table.take(np.lexsort((person, t0_s, sources)))
 
 
 def source_numbers(table: pa.Table) -> Ints:
     """A number for each row, the same for all rows of a source; from 0, in the order in which the sources appear."""
-    return _numbers(_source_names(table))
+    return _ints(source_names(table).indices)
 
 
-def _source_names(table: pa.Table) -> pa.ChunkedArray:
-    return pc.binary_join_element_wise(table["dataset"], table["source_key"], "\0")
+def source_names(table: pa.Table) -> pa.DictionaryArray:
+    """A text for each row, the same for all rows of a source. The indices are the :func:`source_numbers`."""
+    names = pc.binary_join_element_wise(table["dataset"], table["source_key"], "\0")
+    return names.combine_chunks().dictionary_encode()
 
 
 def _recorded(rows: pa.Table) -> pa.Table:
@@ -186,4 +189,4 @@ def _flags(column: pa.ChunkedArray) -> Flags:
 
 
 def _numbers(names: pa.ChunkedArray) -> Ints:
-    return _ints(pc.index_in(names, pc.unique(names)))
+    return _ints(names.combine_chunks().dictionary_encode(null_encoding="encode").indices)

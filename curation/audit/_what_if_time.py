@@ -2,22 +2,22 @@
 
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
-from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._batches import ROW, Fragments
+from faceloom.curation._time.reading import rows_and_stretches
+from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.spans import shares
-from faceloom.curation._time.table import source_numbers
+from faceloom.curation._time.table import COLUMNS, source_numbers
 from faceloom.curation._time.words import amount
 from faceloom.curation.audit.what_if import WhatIf, _looser_rules
-from faceloom.curation.config import recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
 from faceloom.curation.rules.table import rules_under
-from faceloom.shards.dataset import DatasetRecord
 
 
 @dataclass(frozen=True)
@@ -42,25 +42,33 @@ class TimeAfter:
             yield f"rules that are now looser rejected {amount(lost_s, lost_s)}; a new run may keep some of it"
 
 
-def time_after(dataset: Path, ledger: pa.Table, result: WhatIf) -> TimeAfter | None:
-    """The effect of ``result``, which was computed from the ``ledger`` of ``dataset``; None unless every second was tried."""
-    was = recorded_config(DatasetRecord.load(dataset).config)
-    if not (was.window.tile or was.character.each):
-        return None
-    config, statistics = result.config or was, StatisticColumns(ledger, was)
-    looser = {rule.name for rule in _looser_rules(statistics, was, config)}
-    looser |= {
-        rule.name for rule in rules_under(config) if np.isnan(evaluate(rule.threshold, statistics, config)).all()
-    }
-    before, now = result.before.outcome == KEPT, result.now.outcome == KEPT
-    dropped = ledger["clip_id"].filter(before & ~now).combine_chunks()
-    before_s = now_s = lost_s = 0.0
-    for batch in stretch_batches(dataset):
-        kept = batch.filter(pc.equal(batch["outcome"], "kept"))
-        left = kept.filter(pc.invert(pc.is_in(kept["sample"], dropped)))
-        lost = batch.filter(pc.is_in(batch["rule"], pa.array(looser, pa.string())))
-        before_s += kept["seconds"].to_numpy().sum()
-        lost_s += lost["seconds"].to_numpy().sum()
-        spans = left["t0_s"].to_numpy(), left["t1_s"].to_numpy()
-        now_s += shares(source_numbers(left), *spans, np.ones(len(left), bool)).sum()
-    return TimeAfter(int(before.sum()), int(now.sum()), float(before_s), float(now_s), float(lost_s))
+class TimeSurvey:
+    """Notes what the time needs while a ledger, which was decided under ``was``, is decided again under ``config``."""
+
+    def __init__(self, was: CurationConfig, config: CurationConfig) -> None:
+        self._was, self._config, self._sources = was, config, SourceSurvey()
+        self._looser = {rule.name for rule in rules_under(config) if np.isnan(evaluate(rule.threshold, {}, config))}
+
+    def add(self, batch: pa.Table) -> None:
+        """Note the next batch."""
+        self._sources.add(batch)
+        self._looser |= {
+            rule.name for rule in _looser_rules(StatisticColumns(batch, self._was), self._was, self._config)
+        }
+
+    def after(self, fragments: Fragments, result: WhatIf) -> TimeAfter:
+        """The effect of ``result``, which is that of all batches of ``fragments``. Reads their stretches."""
+        before, now = result.before.outcome == KEPT, result.now.outcome == KEPT
+        is_dropped, looser = before & ~now, pa.array(self._looser, pa.string())
+        before_s = now_s = lost_s = 0.0
+        for rows, stretches in rows_and_stretches(
+            fragments.dataset, self._sources.finish(), fragments.batches(COLUMNS)
+        ):
+            dropped = rows["clip_id"].filter(is_dropped[rows[ROW].to_numpy()]).combine_chunks()
+            kept = stretches.filter(pc.equal(stretches["outcome"], "kept"))
+            left = kept.filter(pc.invert(pc.is_in(kept["sample"], dropped)))
+            before_s += kept["seconds"].to_numpy().sum()
+            lost_s += stretches["seconds"].filter(pc.is_in(stretches["rule"], looser)).to_numpy().sum()
+            spans = left["t0_s"].to_numpy(), left["t1_s"].to_numpy()
+            now_s += shares(source_numbers(left), *spans, np.ones(len(left), bool)).sum()
+        return TimeAfter(int(before.sum()), int(now.sum()), float(before_s), float(now_s), float(lost_s))

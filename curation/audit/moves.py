@@ -1,17 +1,17 @@
 """Lists the clips whose outcome other thresholds change: for a screen, for programs, and as a table for spreadsheets."""
 
+import codecs
 import csv
-import io
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 import pyarrow as pa
 
-from faceloom.curation.audit.what_if import WhatIf
+from faceloom.curation.audit.what_if import WhatIf, _Decided
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
@@ -50,7 +50,7 @@ class Move:
     now: Verdict
 
 
-def moves_of(ledger: pa.Table, result: WhatIf) -> Iterator[Move]:
+def moves_of(ledger: pa.Table, result: WhatIf | _Decided) -> Iterator[Move]:
     """The clips of the manifest that move, in the order of ``ledger``, of which ``result`` was computed."""
     before, now, rules = result.before, result.now, rules_under(result.config)
     rows = np.flatnonzero(result.clip & ((before.outcome != now.outcome) | (before.rule != now.rule)))
@@ -66,32 +66,37 @@ def write_moves(ledger: pa.Table, result: WhatIf, out: Path) -> int:
 
     Raises :class:`UserError` if ``out`` cannot be written, or exists and is no such list.
     """
+    return _write_list(moves_of(ledger, result), out)
+
+
+def moves_as_json(ledger: pa.Table, result: WhatIf, most: int) -> list[Mapping[str, Any]]:
+    """The first ``most`` of :func:`moves_of`."""
+    return list(map(_as_json, islice(moves_of(ledger, result), most)))
+
+
+def _write_list(moves: Iterable[Move], out: Path) -> int:
     refuse_foreign(out, _is_list)
-    text = io.StringIO(newline="")
-    table = csv.writer(text)
-    table.writerow(_HEADER)
     count = 0
-    for move in moves_of(ledger, result):
-        clip = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
-        table.writerow([*clip, *vars(move.before).values(), *vars(move.now).values()])
-        count += 1
+
+    def write(stream: BinaryIO) -> None:
+        nonlocal count
+        table = csv.writer(codecs.getwriter("utf-8")(stream))
+        table.writerow(_HEADER)
+        for move in moves:
+            clip = (move.clip_id, guarded(move.source), move.start_s, move.end_s)
+            table.writerow([*clip, *vars(move.before).values(), *vars(move.now).values()])
+            count += 1
+
     try:
-        write_atomic(out.absolute(), text.getvalue().encode())
+        write_atomic(out.absolute(), write)
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
     return count
 
 
-def moves_as_json(ledger: pa.Table, result: WhatIf, most: int) -> list[Mapping[str, Any]]:
-    """The first ``most`` of :func:`moves_of`."""
-    return [
-        {
-            **{name: value for name, value in vars(move).items() if name not in ("before", "now")},
-            "from": vars(move.before),
-            "to": vars(move.now),
-        }
-        for move in islice(moves_of(ledger, result), most)
-    ]
+def _as_json(move: Move) -> Mapping[str, Any]:
+    clip = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
+    return {**clip, "from": vars(move.before), "to": vars(move.now)}
 
 
 def _verdict(decisions: Decisions, row: int, rules: Sequence[Rule]) -> Verdict:

@@ -1,7 +1,7 @@
 """Computes what other thresholds would have decided, from the ledger alone."""
 
-from collections import ChainMap
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -12,8 +12,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation import _batches
+from faceloom.curation._batches import Fragments, Numbering
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
-from faceloom.curation.ledger import read_ledger
+from faceloom.curation.ledger import SCHEMA, read_fragments, read_ledger
 from faceloom.curation.measure.leap_marks import shots_differ
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
@@ -24,7 +26,6 @@ from faceloom.curation.rules.redecide import (
     REJECTED,
     UNKNOWN,
     Decisions,
-    StatisticColumns,
     recorded,
     redecide,
     statistic_columns,
@@ -40,8 +41,6 @@ Label = tuple[str, str]
 
 _RULE_CODES = 256  # a rule is an int8
 _CODES = len(OUTCOMES) * _RULE_CODES
-_CONVERTED_ROWS = 1_000_000
-"""Up to so many rows, all statistics are converted at once. This takes more memory, and half the time."""
 
 
 @dataclass(frozen=True)
@@ -99,14 +98,15 @@ class WhatIf:
     def moves(self) -> dict[tuple[Label, Label], int]:
         """The number of clips whose decision changes, by old and new label; the largest group first."""
         was, now = self._codes(self.before), self._codes(self.now)
-        pairs, counts = np.unique((was * _CODES + now)[self.clip & (was != now)], return_counts=True)
+        moved = self.clip & (was != now)
+        pairs, counts = np.unique(was[moved].astype(np.int32) * _CODES + now[moved], return_counts=True)
         largest = np.argsort(-counts, kind="stable")
         return {(self._label(pairs[i] // _CODES), self._label(pairs[i] % _CODES)): int(counts[i]) for i in largest}
 
     @staticmethod
-    def _codes(decisions: Decisions) -> npt.NDArray[np.int64]:
+    def _codes(decisions: Decisions) -> npt.NDArray[np.int16]:
         """Outcome and rule as a single number below ``_CODES``."""
-        return decisions.outcome.astype(np.int64) * _RULE_CODES + decisions.rule - NO_RULE
+        return decisions.outcome.astype(np.int16) * _RULE_CODES + decisions.rule - NO_RULE
 
     def _label(self, code: np.integer[Any]) -> Label:
         outcome, rule = divmod(int(code), _RULE_CODES)
@@ -121,30 +121,11 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
     measured. ``ledger`` needs the columns of :func:`ledger_columns`, as far as it
     was written with them.
     """
-    before = recorded(ledger, was)
-    statistics = (statistic_columns if len(ledger) <= _CONVERTED_ROWS else StatisticColumns)(ledger, was)
-    moved = changes(was, config)
-    affected = tuple(Affected(change, _rows_affected(change, ledger, statistics, was, config)) for change in moved)
-    stale: dict[str, npt.NDArray[np.float64]] = {}
-    fresh, base = ChainMap(stale, statistics), before.outcome.copy()  # type: ignore[arg-type]  # only the first is written to
-    for each in affected:
-        for name in each.change.effect.stale & statistics.keys():
-            stale[name] = np.where(each.rows, np.nan, fresh[name])
-        base[each.rows & (base == KEPT)] = UNKNOWN
-    unasked = _unasked(fresh, was, config, len(ledger))
-    base[unasked & (base == KEPT)] = UNKNOWN
-    now = redecide(fresh, base, config)
-    other_window = _other_window(before, now, fresh, was, config)
-    return WhatIf(
-        affected,
-        before,
-        now,
-        clip=rows_of_manifest(ledger),
-        measured=_measured(fresh, needed_statistics(statistics, before.outcome == KEPT, was), len(ledger)) & ~unasked,
-        other_window=other_window,
-        recompute=_recompute(now, other_window, _clip_numbers(ledger)),
-        config=config,
-    )
+    batches = [ledger.slice(start, _batches.BATCH_ROWS) for start in range(0, len(ledger), _batches.BATCH_ROWS)]
+    deciding = _Deciding(was, config, batches)
+    for batch in batches:
+        deciding.add(batch)
+    return deciding.finish()
 
 
 def what_if_of(dataset: Path, source: str | None = None, overrides: Sequence[str] = ()) -> WhatIf:
@@ -153,7 +134,11 @@ def what_if_of(dataset: Path, source: str | None = None, overrides: Sequence[str
     An unfinished dataset is judged by the clips decided so far. Raises :class:`UserError` if the dataset or the configuration
     does not exist.
     """
-    return what_if_with_clips(dataset, source, overrides)[0]
+    was, fragments = recorded_config(DatasetRecord.load(dataset).config), Fragments(dataset)
+    deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(fragments, was))
+    for batch in _batches_of(fragments, was):
+        deciding.add(batch)
+    return deciding.finish()
 
 
 def what_if_with_clips(
@@ -173,6 +158,127 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     return ["clip_id", "of_clip", "outcome", "rule", "value", "threshold", "leap_marks", *sorted(read)]
 
 
+def _batches_of(fragments: Fragments, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
+    """Batches with the :func:`ledger_columns` and ``more``."""
+    marks = SCHEMA.field("leap_marks")
+    for batch in fragments.batches([*ledger_columns(was), *more]):
+        # A later version may have resumed the run. Then the earlier rows count as rows without marks.
+        lacking = marks.name not in batch.column_names
+        if lacking and next(read_fragments(fragments.paths[-1:], [marks.name])).num_columns:
+            yield batch.append_column(marks, pa.nulls(len(batch), marks.type))
+        else:
+            yield batch
+
+
+@dataclass(frozen=True)
+class _Decided:
+    """The fields of a :class:`WhatIf` that a batch has by itself."""
+
+    before: Decisions
+    now: Decisions
+    clip: Flags
+    config: CurationConfig
+
+
+class _Deciding:
+    """Decides a ledger again, batch by batch. What depends on other rows is settled at the end.
+
+    ``ahead`` gives the same rows. They are read only if a rule was switched on, and only until one has its statistics.
+    Without ``values``, the result's decisions have empty values and thresholds, which leaves 25 of 57 bytes per row.
+    """
+
+    def __init__(
+        self, was: CurationConfig, config: CurationConfig, ahead: Iterable[pa.Table], values: bool = True
+    ) -> None:
+        self._was, self._config, self._changes, self._values = was, config, changes(was, config), values
+        self._names = sorted(statistics_of_rules(was))
+        self._recorded, self._lacking_if_kept = np.zeros((2, len(self._names)), bool)
+        self._asks_for_less = False
+        self._clips = Numbering()
+        self._columns: defaultdict[str, list[npt.NDArray[Any]]] = defaultdict(list)
+        self._unasked = self._is_unasked(ahead)
+
+    def add(self, batch: pa.Table) -> _Decided:
+        """Decide the next batch."""
+        was, config, rows = self._was, self._config, len(batch)
+        before, statistics, clip = recorded(batch, was), statistic_columns(batch, was), rows_of_manifest(batch)
+        affected, fresh = self._without_stale(batch, statistics)
+        kept, base = before.outcome == KEPT, before.outcome.copy()
+        base[kept & np.any([np.full(rows, self._unasked), *affected], axis=0)] = UNKNOWN
+        now = redecide(fresh, base, config)
+
+        self._recorded |= [name in statistics for name in self._names]
+        self._lacking_if_kept |= (_lacking(statistics, self._names, rows) & kept).any(axis=1)
+        self._asks_for_less = self._asks_for_less or _asks_for_less(fresh, was, config)
+        self._clips.add(batch["clip_id"] if clip.all() else pc.coalesce(batch["of_clip"], batch["clip_id"]))
+        columns: dict[str, npt.NDArray[Any]] = {
+            "clip": clip,
+            "lacking": np.packbits(_lacking(fresh, self._names, rows), axis=0).T,
+            "one_window_fails": _for_its_window(now, config) & np.greater(fresh.get("windows", np.nan), 1),
+            "all_windows_failed": _for_its_window(before, config),
+            **{f"affected {change.setting}": each for change, each in zip(self._changes, affected, strict=True)},
+        }
+        for when, decisions in (("before", before), ("now", now)):
+            for name, column in vars(decisions).items():
+                columns[f"{when} {name}"] = column if self._values or name in ("outcome", "rule") else np.zeros(0)
+        for name, column in columns.items():
+            self._columns[name].append(column)
+        return _Decided(before, now, clip, config)
+
+    def finish(self) -> WhatIf:
+        """The result for all batches."""
+        if not self._columns:
+            self.add(SCHEMA.empty_table())
+
+        def whole(name: str) -> npt.NDArray[Any]:
+            return np.concatenate(self._columns.pop(name))
+
+        needed = np.packbits(self._recorded & ~self._lacking_if_kept)
+        measured = ~np.concatenate([(each & needed).any(axis=1) for each in self._columns.pop("lacking")])
+        before, now = (
+            Decisions(*(whole(f"{when} {name}") for name in ("outcome", "rule", "value", "threshold")))
+            for when in ("before", "now")
+        )
+        # If all windows of a clip failed, that still holds, unless a rule about windows has become more lenient.
+        other_window = whole("one_window_fails") & (~whole("all_windows_failed") | self._asks_for_less)
+        clip = whole("clip")
+        clips = np.arange(len(clip), dtype=np.int32) if clip.all() else self._clips.finish()
+        return WhatIf(
+            tuple(Affected(change, whole(f"affected {change.setting}")) for change in self._changes),
+            before,
+            now,
+            clip=clip,
+            measured=measured & (not self._unasked),
+            other_window=other_window,
+            recompute=_recompute(now, other_window, clips),
+            config=self._config,
+        )
+
+    def _without_stale(self, batch: pa.Table, statistics: Columns) -> tuple[list[Flags], Columns]:
+        """The rows that each change affects, and the ``statistics`` with NaN where they are stale."""
+        affected = [_rows_affected(change, batch, statistics, self._was, self._config) for change in self._changes]
+        fresh = dict(statistics)
+        for change, rows in zip(self._changes, affected, strict=True):
+            for name in change.effect.stale & statistics.keys():
+                fresh[name] = np.where(rows, np.nan, fresh[name])
+        return affected, fresh
+
+    def _is_unasked(self, batches: Iterable[pa.Table]) -> bool:
+        """Whether a rule that was off asks for what nobody measured in any row."""
+
+        def is_off(rule: Rule, config: CurationConfig) -> bool:
+            return bool(np.isnan(evaluate(rule.threshold, {}, config)))
+
+        config = self._config
+        rules = [rule for rule in rules_under(config) if is_off(rule, self._was) and not is_off(rule, config)]
+        for batch in batches if rules else ():
+            _, fresh = self._without_stale(batch, statistic_columns(batch, self._was))
+            rules = [rule for rule in rules if np.isnan(evaluate(rule.value, fresh, config)).all()]
+            if not rules:
+                break
+        return bool(rules)
+
+
 def _rows_affected(
     change: Change, ledger: pa.Table, statistics: Columns, was: CurationConfig, config: CurationConfig
 ) -> Flags:
@@ -186,15 +292,6 @@ def _rows_affected(
     return _holds(effect.only, statistics, was, rows) | _holds(effect.only, statistics, config, rows)
 
 
-def _unasked(statistics: Columns, was: CurationConfig, config: CurationConfig, rows: int) -> Flags:
-    """Marks the rows if a rule that was off under ``was`` asks for what nobody measured in any of them; bool ``[N]``."""
-    for rule in rules_under(config):
-        before, now = (np.isnan(evaluate(rule.threshold, statistics, each)).all() for each in (was, config))
-        if before and not now and np.isnan(evaluate(rule.value, statistics, config)).all():
-            return np.ones(rows, bool)
-    return np.zeros(rows, bool)
-
-
 def _holds(less: Less, statistics: Columns, config: CurationConfig, rows: int) -> Flags:
     return np.broadcast_to(np.equal(evaluate(where(less, 1, 0), statistics, config), 1), rows)
 
@@ -206,17 +303,13 @@ def rows_of_manifest(ledger: pa.Table) -> Flags:
     return np.asarray(pc.is_null(ledger["of_clip"]).to_numpy(), bool)
 
 
-def _clip_numbers(ledger: pa.Table) -> npt.NDArray[np.int64]:
-    """A number for each row, the same for all windows of a clip."""
-    if rows_of_manifest(ledger).all():
-        return np.arange(len(ledger))
-    names = pc.coalesce(ledger["of_clip"], ledger["clip_id"]).combine_chunks().dictionary_encode()
-    return np.asarray(names.indices.to_numpy(), np.int64)
+def _recompute(now: Decisions, other_window: Flags, clips: npt.NDArray[np.int32]) -> Flags:
+    """``clips[N]`` is a number below N, the same for all windows of a clip."""
 
-
-def _recompute(now: Decisions, other_window: Flags, clips: npt.NDArray[np.int64]) -> Flags:
     def in_any_row(rows: Flags) -> Flags:
-        return np.asarray(np.bincount(clips, weights=rows)[clips] > 0, bool)
+        marked = np.zeros(len(clips), bool)
+        marked[clips[rows]] = True
+        return marked[clips]
 
     return in_any_row(now.outcome == UNKNOWN) | (in_any_row(other_window) & ~in_any_row(now.outcome == KEPT))
 
@@ -227,28 +320,15 @@ def needed_statistics(statistics: Columns, kept: Flags, config: CurationConfig |
     return [name for name in recorded_with if not np.isnan(statistics[name][kept]).any()]
 
 
-def _measured(fresh: Columns, needed: Sequence[str], rows: int) -> Flags:
-    result = np.ones(rows, bool)
-    for name in needed:
-        result &= ~np.isnan(fresh[name])
-    return result
+def _lacking(statistics: Columns, names: Sequence[str], rows: int) -> Flags:
+    """Which rows lack each of the S ``names``; bool ``[S, N]``."""
+    return np.array([np.isnan(statistics[name]) if name in statistics else np.ones(rows, bool) for name in names])
 
 
-def _other_window(
-    before: Decisions, now: Decisions, statistics: Columns, was: CurationConfig, config: CurationConfig
-) -> Flags:
-    """Marks rows that are rejected for their recorded window, although another window of the clip may pass.
-
-    If a clip was already rejected for its window before, all its windows failed. That still holds unless a rule about windows
-    has become more lenient.
-    """
-    about_windows = np.array(
-        [rule.scope == "window" for rule in rules_under(config)] + [False]
-    )  # the last entry is for NO_RULE
-    none_passed = (before.outcome == REJECTED) & about_windows[before.rule]
-    known = np.zeros_like(none_passed) if _asks_for_less(statistics, was, config) else none_passed
-    several = np.greater(statistics.get("windows", np.nan), 1)
-    return np.asarray((now.outcome == REJECTED) & about_windows[now.rule] & several & ~known)
+def _for_its_window(decisions: Decisions, config: CurationConfig) -> Flags:
+    """Marks the rows that a rule about windows rejects."""
+    about_windows = np.array([*(rule.scope == "window" for rule in rules_under(config)), False])  # the last: NO_RULE
+    return np.asarray((decisions.outcome == REJECTED) & about_windows[decisions.rule])
 
 
 def _asks_for_less(statistics: Columns, was: CurationConfig, config: CurationConfig) -> bool:

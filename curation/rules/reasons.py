@@ -61,6 +61,8 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
 
     The rule of an added measure needs the ``config`` that has it.
     """
+    if rule in _WORDS:
+        config = None  # looking up its measures takes most of the time, and a page has 300 000 reasons
     own = (row for each in declarations(config) for row in _words_of(each.limits, each.statistics, each.column("")))
     words, unit = (_WORDS | dict(own))[rule]
     if "{}" not in words:

@@ -160,20 +160,18 @@ def what_if(
 
     Starts from the dataset's own configuration, or from the one given with --config, and applies --set to it.
     """
-    from itertools import islice
-
-    from faceloom.curation.audit._what_if_time import time_after
+    from faceloom.curation.audit._what_if_report import report
     from faceloom.curation.audit.display import moves_table, what_if_as_json, what_if_tables
-    from faceloom.curation.audit.moves import moves_as_json, moves_of, write_moves
-    from faceloom.curation.audit.what_if import what_if_with_clips
+    from faceloom.curation.audit.moves import _as_json
     from faceloom.shards.dataset import DatasetRecord
 
-    result, ledger = what_if_with_clips(dataset, source, overrides or ())
-    if not DatasetRecord.load(dataset).complete:
+    complete = DatasetRecord.load(dataset).complete
+    found = report(dataset, source, overrides or (), limit, out)
+    result, time, moved = found.result, found.time, sum(found.result.moves().values())
+    if not complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
-    time = time_after(dataset, ledger, result)
     if as_json:
-        listed = moves_as_json(ledger, result, limit)
+        listed = list(map(_as_json, found.first))
         of_time = {"time": time.as_json()} if time else {}
         print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed, **of_time})
     else:
@@ -181,11 +179,10 @@ def what_if(
             text_console().print(part, highlight=False)
         for line in time.lines() if time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
-        first = list(islice(moves_of(ledger, result), limit))
-        if first:
-            text_console().print(moves_table(first, sum(result.moves().values()), result.config), highlight=False)
+        if found.first:
+            text_console().print(moves_table(found.first, moved, result.config), highlight=False)
     if out is not None:
-        typer.echo(f"{out}: {counted(write_moves(ledger, result, out), 'clip')}", err=as_json)
+        typer.echo(f"{out}: {counted(moved, 'clip')}", err=as_json)
 
 
 @commands.command("explain", epilog="Example: faceloom explain dataset talking_man.mp4")

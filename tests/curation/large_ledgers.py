@@ -1,10 +1,13 @@
 """Ledgers of made-up statistics, as large as wanted, decided as a run decides."""
 
+from collections.abc import Iterable
+from itertools import pairwise
 from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.audit.page.limits import limits
@@ -14,6 +17,9 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, REJECTED, redecide
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
+from faceloom.shards import relations
+from faceloom.shards._measures import Column, MeasureRecord, write_part
+from faceloom.shards._tracks import track_of
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.storage import make_folder
 
@@ -103,6 +109,68 @@ def with_stretches(ledger: pa.Table, each: int, seed: int = 0) -> pa.Table:
     return ledger.set_column(SCHEMA.get_field_index("stretches"), kind, lists)
 
 
+def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
+    """A ledger as ``faceloom build`` writes it: sources in pieces of a minute, with a row for each sample.
+
+    A kept piece has about eight samples of two people, each followed by a rejected stretch. Some people are named.
+    """
+    rng = np.random.default_rng(seed)
+    made = made_up_ledger(rows, seed)
+    outcomes = made["outcome"].to_numpy()
+    kept = np.flatnonzero(outcomes == "kept")
+    samples = np.where(outcomes == "kept", rng.integers(1, 16, rows), 1)
+    clip = np.repeat(np.arange(rows), samples)[:rows]
+    own = np.searchsorted(clip, clip)
+    window = np.arange(rows) - own
+    ledger = made.take(np.where(window > 0, rng.choice(kept, rows), clip))
+    ids, source, is_kept = made["clip_id"].combine_chunks(), clip // clips_per_source, outcomes[clip] == "kept"
+    piece_s, lane = 60.0 * (clip % clips_per_source), window % 2
+    start_s = piece_s + 7.5 * (window // 2) + lane
+    end_s = start_s + rng.uniform(3, 4.1, rows)
+
+    of = np.repeat(np.arange(rows), np.where(is_kept, 2, outcomes[clip] == "rejected"))
+    sample = is_kept[of] & (np.diff(of, prepend=-1) > 0)
+    fields = {
+        "lane": pa.array(lane[of], pa.int32()),
+        "t0_s": np.where(is_kept[of] & ~sample, end_s[of], start_s[of]),
+        "t1_s": np.where(sample, end_s[of], start_s[of] + np.where(is_kept[of], 6.5, 60)),
+        "outcome": np.where(sample, "kept", "rejected"),
+        "rule": pa.array(rng.choice([rule.name for rule in RULES], len(of)), mask=sample),
+        "value": pa.array(rng.uniform(1, 9, len(of)), mask=sample),
+        "threshold": pa.array(np.ones(len(of)), mask=sample),
+        "sample": ids.take(pa.array(of, mask=~sample)),
+        "face": pa.array(np.sort(rng.random((rows, 4)))[own[of] + lane[of]].tolist(), pa.list_(pa.float32())),
+    }
+    flat = pa.StructArray.from_arrays([pa.array(each) for each in fields.values()], list(fields))
+    offsets = np.searchsorted(own[of], np.arange(rows + 1)).astype(np.int32)
+    keys = [f"talk/{number:07d}.mp4" for number in source]
+    columns = {
+        "clip_id": ids,
+        "dataset": [f"set-{number % 3}" for number in source],
+        "source_key": keys,
+        "path": keys,
+        "may_show": pa.array([f"person {number % 50}" for number in source], mask=source % 2 == 0),
+        "t0_s": np.where(window > 0, start_s, piece_s),
+        "t1_s": np.where(window > 0, end_s, piece_s + 60),
+        "of_clip": ids.take(pa.array(own, mask=window == 0)),
+        "window": window,
+        "track": ids.take(pa.array(own + lane, mask=~is_kept)),
+        "lane": pa.array(lane, mask=~is_kept),
+        "stretches": pa.ListArray.from_arrays(offsets, flat, mask=pa.array(np.diff(offsets) == 0)),
+    }
+    for name, values in columns.items():
+        field = SCHEMA.field(name)
+        ledger = ledger.set_column(SCHEMA.get_field_index(name), field, pa.array(values).cast(field.type))
+    return ledger
+
+
+def in_fragments(ledger: pa.Table, rows: int) -> list[pa.Table]:
+    """``ledger`` in fragments of about so many ``rows``. As in a run, a clip's further windows are in its fragment."""
+    clips = np.flatnonzero(ledger["of_clip"].is_null().to_numpy())
+    starts = np.unique(clips[np.searchsorted(clips, np.arange(0, len(ledger), rows), side="right") - 1])
+    return [ledger.slice(start, stop - start) for start, stop in pairwise([*starts, len(ledger)])]
+
+
 def _statistics(rng: np.random.Generator, rows: int) -> dict[str, npt.NDArray[np.float64]]:
     """Values of every statistic: those that a rule bounds mostly pass it, and now and then lie far beyond."""
     config = CurationConfig()
@@ -123,16 +191,56 @@ def _statistics(rng: np.random.Generator, rows: int) -> dict[str, npt.NDArray[np
 
 def write_ledger(root: Path, table: pa.Table, fragment_rows: int = 1024, config: CurationConfig | None = None) -> Path:
     """A dataset folder with this ledger and no samples, by its record curated under ``config`` or the defaults."""
+    fragments = (table.slice(start, fragment_rows) for start in range(0, len(table), fragment_rows))
+    return write_fragments(root, fragments, (config or CurationConfig()).model_dump(mode="json"), fragment_rows)
+
+
+def write_fragments(root: Path, fragments: Iterable[pa.Table], config: dict, block_clips: int = 1024) -> Path:
+    """Like :func:`write_ledger`, a fragment at a time. ``config`` is what the record has."""
     make_folder(root / LEDGER_FOLDER)
-    starts = range(0, len(table), fragment_rows)
-    for part, start in enumerate(starts):
-        pq.write_table(table.slice(start, fragment_rows), ledger_path(root, part))
+    rows = blocks = 0
+    for fragment in fragments:
+        pq.write_table(fragment, ledger_path(root, blocks))
+        rows, blocks = rows + len(fragment), blocks + 1
     DatasetRecord(
         complete=True,
-        config=(config or CurationConfig()).model_dump(mode="json"),
+        config=config,
         config_fingerprint="0" * 64,
         fingerprints={},
         licences=("CC-BY-4.0",),
-        manifest=ManifestSummary(sha256="", clips=len(table), blocks=len(starts), block_clips=fragment_rows),
+        manifest=ManifestSummary(sha256="", clips=rows, blocks=blocks, block_clips=block_clips),
     ).save(root)
     return root
+
+
+def add_columns(root: Path) -> None:
+    """Give most samples a ``score``, a ``mood`` of a few words, a ``remark`` of their own, and a language."""
+    base = DatasetRecord.load(root)
+    kinds = {"score": "number", "mood": "text", "remark": "text", "transcript_language": "text"}
+    columns = tuple(Column(name=name, kind=kind) for name, kind in kinds.items())
+    record = MeasureRecord(name="added", columns=columns, base=base.checksum)
+    rng = np.random.default_rng(0)
+    for part in range(base.manifest.blocks):
+        rows = pq.ParquetFile(ledger_path(root, part)).read(["clip_id", "outcome"])
+        ids = rows["clip_id"].filter((rows["outcome"].to_numpy() == "kept") & (rng.random(len(rows)) < 0.9))
+        values = [
+            rng.normal(5, 2, len(ids)),
+            pa.array([f"mood {number}" for number in range(12)]).take(rng.integers(0, 12, len(ids))),
+            pc.binary_join_element_wise("what is said in the sample with the id", ids, " "),
+            pa.array(["en", "de", ""]).take(rng.integers(0, 3, len(ids))),
+        ]
+        write_part(root, record, part, pa.table([ids, *values], record.arrow_schema.names))
+    record.seal(root, base)
+
+
+def add_relations(root: Path) -> None:
+    """Write what ``faceloom copies`` would: here, the tracks of a source are a group."""
+    base = DatasetRecord.load(root)
+    with pq.ParquetWriter(root / relations.RELATIONS_NAME, relations.SCHEMA) as writer:
+        for part in range(base.manifest.blocks):
+            rows = pq.ParquetFile(ledger_path(root, part)).read(
+                ["clip_id", "of_clip", "track", "source_key", "outcome"]
+            )
+            rows = rows.filter(pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], track_of(rows))))
+            groups = rows["clip_id"].take(pc.index_in(rows["source_key"], rows["source_key"].combine_chunks()))
+            writer.write_table(pa.table([rows["clip_id"], pa.nulls(len(rows), pa.string()), groups], relations.SCHEMA))

@@ -13,10 +13,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.account import Account, account_of
-from faceloom.curation._time.reading import LOOKED_UP, first_windows, stretch_batches, unplaced, window_frames
-from faceloom.curation._time.spans import Flags, Ints
-from faceloom.curation._time.table import REMOVED, conformed, source_numbers, stretch_table
+from faceloom.curation._batches import PART, ROW, joined
+from faceloom.curation._time.account import Account
+from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_frames
+from faceloom.curation._time.sources import SOURCE
+from faceloom.curation._time.spans import Flags
+from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
 from faceloom.curation._time.words import label, reason
 from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills, unreadable
 from faceloom.curation.audit.page.packing import pack_json
@@ -33,6 +35,7 @@ PICTURED_SOURCES = 40
 """The frames are from so many sources at most."""
 _CHUNK = 50
 """So many timelines are packed together, and unpacked when one of them is shown."""
+_HELD_TABLES = 16
 _PATIENCE_S, _ASKED_PATIENCE_S = 30.0, 1800.0
 """How long frames are read from a source; and from one that the user has named."""
 
@@ -48,28 +51,75 @@ class _Source:
     frames: dict[int, tuple[float, int]] = field(default_factory=dict)
 
 
-def timelines(
-    dataset: Path,
-    record: DatasetRecord,
-    ledger: pa.Table,
-    part_of: Callable[[int], int],
-    named: Sequence[str],
-    say: Callable[[str], None],
-) -> dict[str, Any]:
-    """The account of ``dataset``, and timelines of its sources. ``part_of`` gives the part of a row of its ``ledger``.
+class SourceSample:
+    """The rows of the sources that fit into the page: the ``named`` ones, then others in a seeded random order.
 
-    If clip ids or source keys are ``named``, each of their stretches gets a frame, and no other does. Raises
-    :class:`UserError` if the ledger lacks one of them.
+    ``named`` are clip ids or source keys. Each of the ledger's ``sources`` draws a lot, and the lowest lots win.
     """
-    account, config = account_of(stretch_batches(dataset)), recorded_config(record.config)
-    is_named, numbers = _named_rows(dataset, ledger, named), source_numbers(ledger)
-    rows = np.flatnonzero(_sampled(ledger, numbers, is_named)[numbers])
-    rows = rows[np.argsort(~np.isin(numbers[rows], numbers[is_named]), kind="stable")]
-    taken = conformed(ledger).take(rows)
-    table = stretch_table(taken, window_frames(record), _placed(dataset, record, taken, rows, part_of))
-    sources = list(_sources(table, taken.append_column("path", ledger["path"].take(rows))))
-    clips = set(pc.coalesce(*conformed(ledger).select(["of_clip", "clip_id"]).filter(is_named).columns).to_pylist())
-    pictures = _add_frames(sources[: len(set(numbers[is_named]))] if named else _pictured(sources), clips, say)
+
+    COLUMNS = (*COLUMNS, "path", ROW, PART)
+
+    def __init__(self, sources: int, named: Sequence[str]) -> None:
+        self.named, self._missing = named, list(named)
+        self._lots = np.random.default_rng(0).random(sources)
+        self._bar = 1.0
+        """The lowest lot that is known not to fit. Those of named sources are negative, and always taken."""
+        self._winners, self._sizes = np.zeros(0), np.zeros(0)
+        self._held: list[pa.Table] = []
+
+    def add(self, rows: pa.Table) -> None:
+        """Consider these ``rows`` of whole sources, with the :attr:`COLUMNS` and ``SOURCE``."""
+        self._lots[rows[SOURCE].to_numpy()[_named_rows(rows, self.named)]] -= 1
+        self._missing = [name for name in self._missing if not _named_rows(rows, [name]).any()]
+        rows = self._winning(rows)
+        sources, at = np.unique(rows[SOURCE].to_numpy(), return_inverse=True)
+        recorded, lane = (conformed(rows)[name] for name in ("stretches", "lane"))
+        sizes = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
+        sizes = sizes - np.bincount(at, pc.is_valid(lane).to_numpy())  # they are among the stretches
+        sizes = np.maximum(sizes, np.bincount(at, pc.is_null(recorded).to_numpy()))  # unless a repack has dropped those
+        lots, sizes = np.append(self._winners, self._lots[sources]), np.append(self._sizes, sizes)
+        order = np.argsort(lots, kind="stable")
+        fitting = max(1, min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES))))
+        if fitting < len(order):
+            self._bar = max(0.0, lots[order[fitting]])
+        self._winners, self._sizes = lots[order[:fitting]], sizes[order[:fitting]]
+        self._held.append(rows)
+        if len(self._held) > _HELD_TABLES:
+            self._held = [joined(map(self._winning, self._held))]
+
+    def finish(self, dataset: Path) -> tuple[pa.Table, int]:
+        """The rows in the order of the ledger, but those of the named sources first; and how many sources are named.
+
+        Raises :class:`UserError` if the ledger of ``dataset`` lacks a name.
+        """
+        if self._missing:
+            raise UserError(
+                f"--frames-of {self._missing[0]}: {dataset} has no decided clip with this id or source key; to list its "
+                f"clips, run: faceloom status {dataset} --clips"
+            )
+        rows = joined(map(self._winning, self._held))
+        self._held.clear()
+        order = np.lexsort((rows[ROW].to_numpy(), self._lots[rows[SOURCE].to_numpy()] >= 0))
+        return rows.take(order), int(np.sum(self._lots < 0))
+
+    def _winning(self, rows: pa.Table) -> pa.Table:
+        return rows.filter(self._lots[rows[SOURCE].to_numpy()] < self._bar)
+
+
+def timelines(
+    dataset: Path, record: DatasetRecord, account: Account, sample: SourceSample, say: Callable[[str], None]
+) -> dict[str, Any]:
+    """The ``account`` of ``dataset``, and timelines of the ``sample`` of its sources.
+
+    If clips or sources are named, each of their stretches gets a frame, and no other does. Raises :class:`UserError` if the
+    ledger lacks one of them.
+    """
+    (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
+    table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
+    sources = list(_sources(table, taken))
+    of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
+    clips = set(pc.coalesce(*of_named.columns).to_pylist())
+    pictures = _add_frames(sources[:named] if named else _pictured(sources), clips, say)
     sources.sort(key=lambda source: not source.frames)
     causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
     listed, chunks = [], []
@@ -94,45 +144,11 @@ def _totals(account: Account) -> dict[str, Any]:
     return totals
 
 
-def _named_rows(dataset: Path, ledger: pa.Table, named: Sequence[str]) -> Flags:
-    found = np.zeros(len(ledger), bool)
-    for name in named:
-        rows = pc.or_(pc.equal(ledger["clip_id"], name), pc.equal(ledger["source_key"], name))
-        rows = pc.or_(rows, pc.fill_null(pc.equal(conformed(ledger)["of_clip"], name), False)).to_numpy()
-        if not rows.any():
-            raise UserError(
-                f"--frames-of {name}: {dataset} has no decided clip with this id or source key; to list its clips, run: "
-                f"faceloom status {dataset} --clips"
-            )
-        found |= rows
+def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
+    found = np.zeros(len(rows), bool)
+    for column in ("clip_id", "source_key", "of_clip") if named else ():
+        found |= pc.is_in(conformed(rows)[column], pa.array(named, pa.string())).to_numpy()
     return found
-
-
-def _sampled(ledger: pa.Table, numbers: Ints, is_named: Flags) -> Flags:
-    """Marks the sources that fit into the page: the named ones, then others in a seeded random order."""
-    recorded = pc.list_value_length(conformed(ledger)["stretches"])
-    sizes = np.bincount(numbers, pc.fill_null(recorded, 1).to_numpy())
-    sizes -= np.bincount(numbers, pc.is_valid(conformed(ledger)["lane"]).to_numpy())  # they are among the stretches
-    first = np.bincount(numbers, is_named) > 0
-    order = np.lexsort((np.random.default_rng(0).random(len(sizes)), ~first))
-    fitting = order[: max(1, min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES))))]
-    first[fitting] = True
-    return first
-
-
-def _placed(
-    dataset: Path, record: DatasetRecord, taken: pa.Table, rows: Ints, part_of: Callable[[int], int]
-) -> dict[str, tuple[float, float]]:
-    """Where the first samples of the first clips without stretches lie. ``taken`` are these ``rows`` of the ledger."""
-    clips, by_part = unplaced(taken)[:LOOKED_UP], defaultdict(list)
-    for clip_id, at in zip(clips, pc.index_in(pa.array(clips, pa.string()), taken["clip_id"]).to_pylist(), strict=True):
-        by_part[part_of(int(rows[at]))].append(clip_id)
-    frames = window_frames(record)
-    return {
-        clip_id: span
-        for part, own in by_part.items()
-        for clip_id, span in first_windows(dataset, part, taken, own, frames).items()
-    }
 
 
 def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:

@@ -1,5 +1,6 @@
 """The data of a page, as JSON: counts by stratum, histograms, controls, packed rows, failures and licences."""
 
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -11,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page.controls import control, settings_read
-from faceloom.curation.audit.page.histograms import Histogram, histogram, round_step
+from faceloom.curation.audit.page.histograms import Histogram, _Counting, round_step
 from faceloom.curation.audit.page.limits import Limit, describe, limits
 from faceloom.curation.audit.page.packing import pack_columns, pack_json
 from faceloom.curation.audit.page.strata import Stratum
@@ -61,12 +62,45 @@ def charts_and_controls(columns: Columns, kept: npt.NDArray[np.bool_], config: C
 
     A control lists the charts in which it moves a limit. The first is one whose limit is the setting itself, if there is one.
     """
+    charts = _Charts(config)
+    charts.survey(columns, len(kept))
+    charts.count(columns, kept)
+    return charts.as_json()
+
+
+class _Charts:
+    """:func:`charts_and_controls` of rows that come in batches. All go to :meth:`survey`, and then all to :meth:`count`."""
+
+    def __init__(self, config: CurationConfig) -> None:
+        self._config, self._bounds = config, limits(rules_under(config))
+        self._countings: dict[Expression, _Counting] = {}
+
+    def survey(self, columns: Columns, rows: int) -> None:
+        config = self._config
+        for value in [limit.value for limit in self._bounds] + [Measured(name) for name in columns]:
+            if value not in self._countings:
+                lines = [float(evaluate(limit.threshold, {}, config)) for limit in self._limits(value)]
+                # A share is not a count, even if it happens to be 0 or 1 in every clip.
+                countable = all(statistics_under(config)[name].unit != "share" for name in statistics_in(value))
+                self._countings[value] = _Counting(lines, countable)
+        for value, counting in self._countings.items():
+            counting.survey(np.broadcast_to(evaluate(value, columns, config), rows))
+
+    def count(self, columns: Columns, kept: npt.NDArray[np.bool_]) -> None:
+        for value, counting in self._countings.items():
+            counting.count(np.broadcast_to(evaluate(value, columns, self._config), kept.shape), kept)
+
+    def as_json(self) -> dict[str, Any]:
+        charts = [_Chart(value, self._limits(value), each.histogram) for value, each in self._countings.items()]
+        config = self._config
+        return {"charts": [_chart_json(chart, config) for chart in charts], "controls": _controls(charts, config)}
+
+    def _limits(self, value: Expression) -> tuple[Limit, ...]:
+        return tuple(limit for limit in self._bounds if limit.value == value)
+
+
+def _controls(charts: Sequence[_Chart], config: CurationConfig) -> list[dict[str, Any]]:
     rules = rules_under(config)
-    bounds = limits(rules)
-    values = dict.fromkeys([limit.value for limit in bounds] + [Measured(name) for name in columns])
-    charts = [
-        _chart(value, [limit for limit in bounds if limit.value == value], columns, kept, config) for value in values
-    ]
     controls = []
     for path in settings_read(rules):
         shown = [
@@ -80,7 +114,7 @@ def charts_and_controls(columns: Columns, kept: npt.NDArray[np.bool_], config: C
         controls.append(made)
     # Thresholds come first, because the ledger can answer them for every clip.
     controls.sort(key=lambda made: made["effect"] != "threshold")
-    return {"charts": [_chart_json(chart, config) for chart in charts], "controls": controls}
+    return controls
 
 
 def _effect(path: str, config: CurationConfig) -> dict[str, Any]:
@@ -88,20 +122,6 @@ def _effect(path: str, config: CurationConfig) -> dict[str, Any]:
     effect = effect_of(path, config)
     only = None if effect.only is None else as_json(where(effect.only, 1, 0))
     return {"effect": effect.kind, "why": effect.why, "stale": sorted(effect.stale), "only": only}
-
-
-def _chart(
-    value: Expression,
-    bounds: Sequence[Limit],
-    columns: Columns,
-    kept: npt.NDArray[np.bool_],
-    config: CurationConfig,
-) -> _Chart:
-    lines = [float(evaluate(limit.threshold, {}, config)) for limit in bounds]
-    values = np.broadcast_to(evaluate(value, columns, config), kept.shape)
-    # A share is not a count, even if it happens to be 0 or 1 in every clip.
-    countable = all(statistics_under(config)[name].unit != "share" for name in statistics_in(value))
-    return _Chart(value, tuple(bounds), histogram(values, kept, lines, countable))
 
 
 def _chart_json(chart: _Chart, config: CurationConfig) -> dict[str, Any]:
@@ -189,36 +209,60 @@ def strata_json(strata: Sequence[Stratum]) -> list[dict[str, Any]]:
 
 def failures(ledger: pa.Table) -> list[dict[str, Any]]:
     """Causes of failure, most frequent first, each with some clips and their error messages."""
-    failed = ledger.filter(pc.equal(ledger["outcome"], "failed")).select(
-        ["stage", "error", "message", "source_key", "clip_id"]
-    )
-    groups = failed.group_by(["stage", "error"]).aggregate([("clip_id", "count")]).to_pylist()
-    causes = []
-    for group in sorted(groups, key=lambda g: (-g["clip_id_count"], str(g["stage"]), str(g["error"])))[:_CAUSES_SHOWN]:
-        mask = pc.and_(pc.equal(failed["stage"], group["stage"]), pc.equal(failed["error"], group["error"]))
-        told = failed.filter(mask).slice(0, _MESSAGES_SHOWN).to_pylist()
-        causes.append(
-            {
-                "stage": group["stage"],
-                "error": group["error"],
-                "clips": group["clip_id_count"],
-                "told": [
-                    {"source": one["source_key"], "clip": one["clip_id"], "message": one["message"]} for one in told
-                ],
-            }
-        )
-    return causes
+    found = _Failures()
+    found.add(ledger)
+    return found.as_json()
+
+
+class _Failures:
+    """:func:`failures` of rows that come in batches."""
+
+    def __init__(self) -> None:
+        self._clips: Counter[tuple[str, str]] = Counter()
+        self._told: defaultdict[tuple[str, str], list[dict[str, str]]] = defaultdict(list)
+
+    def add(self, batch: pa.Table) -> None:
+        failed = batch.select(["stage", "error", "message", "source_key", "clip_id"])
+        failed = failed.filter(pc.equal(batch["outcome"], "failed"))
+        for group in failed.group_by(["stage", "error"], use_threads=False).aggregate([([], "count_all")]).to_pylist():
+            cause = stage, error = group["stage"], group["error"]
+            self._clips[cause] += group["count_all"]
+            if wanted := _MESSAGES_SHOWN - len(self._told[cause]):
+                own = failed.filter(pc.and_(pc.equal(failed["stage"], stage), pc.equal(failed["error"], error)))
+                self._told[cause] += [
+                    {"source": one["source_key"], "clip": one["clip_id"], "message": one["message"]}
+                    for one in own.slice(0, wanted).to_pylist()
+                ]
+
+    def as_json(self) -> list[dict[str, Any]]:
+        causes = sorted(self._clips, key=lambda cause: (-self._clips[cause], *map(str, cause)))[:_CAUSES_SHOWN]
+        return [
+            {"stage": cause[0], "error": cause[1], "clips": self._clips[cause], "told": self._told[cause]}
+            for cause in causes
+        ]
 
 
 def licences(ledger: pa.Table) -> list[dict[str, Any]]:
     """The number of clips by licence and outcome, the most frequent licence first."""
-    counts = ledger.group_by(["licence", "outcome"]).aggregate([("licence", "count")]).to_pylist()
-    found: dict[str, dict[str, Any]] = {}
-    for row in counts:
-        one = found.setdefault(row["licence"], {"licence": row["licence"], "clips": 0})
-        one[row["outcome"]] = row["licence_count"]
-        one["clips"] += row["licence_count"]
-    return sorted(found.values(), key=lambda one: (-one["clips"], one["licence"]))
+    found = _Licences()
+    found.add(ledger)
+    return found.as_json()
+
+
+class _Licences:
+    """:func:`licences` of rows that come in batches."""
+
+    def __init__(self) -> None:
+        self._clips: defaultdict[str, Counter[str]] = defaultdict(Counter)
+
+    def add(self, batch: pa.Table) -> None:
+        groups = batch.select(["licence", "outcome"]).group_by(["licence", "outcome"], use_threads=False)
+        for row in groups.aggregate([("licence", "count")]).to_pylist():
+            self._clips[row["licence"]][row["outcome"]] += row["licence_count"]
+
+    def as_json(self) -> list[dict[str, Any]]:
+        found = sorted(self._clips.items(), key=lambda each: (-each[1].total(), each[0]))
+        return [{"licence": licence, "clips": clips.total(), **dict(sorted(clips.items()))} for licence, clips in found]
 
 
 def otherwise_decided(

@@ -1,13 +1,15 @@
 """Histograms of a statistic over all rows of a ledger, with kept rows counted separately and round bin edges."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
 
 _BINS = 40
 _TAIL = 0.002
+_LEAST_HELD = 32_768
+"""So many values are held of either end. That is the whole tail of up to 16 million."""
 _LEAST_WIDTH = 1e-300  # below this, powers of ten are imprecise or 0
 
 
@@ -36,33 +38,67 @@ def histogram(
     It spans all but the outermost 0.2 % at either end. ``countable`` values that are all whole numbers get one bin per
     number, unless they spread too far.
     """
-    measured = np.isfinite(values)
-    values, kept = values[measured], kept[measured]
-    if not len(values):
-        return None
-    tail = int(_TAIL * len(values))
-    ends = [tail, len(values) - 1 - tail]
-    marks = [*np.partition(values, ends)[ends], *(mark for mark in shown if np.isfinite(mark))]
-    low, high = float(min(marks)), float(max(marks))
-    if 0 <= low < 0.5 * high:
-        low = 0.0
-    width = (high - low if high > low else abs(high)) / _BINS
-    step = round_step(width if width > _LEAST_WIDTH else 0.1)
-    whole = bool(countable and step <= 1 and np.all(values == np.rint(values)))
-    step = 1.0 if whole else step
-    first = np.floor(low / step) * step
-    low = first if first <= low else first - step  # the product may be rounded up, beyond the lowest value
-    bins = int(np.floor((high - low) / step)) + 1
-    place = np.clip(np.floor((values - low) / step), 0, bins - 1).astype(np.int64)
-    return Histogram(
-        low=float(low),
-        step=step,
-        kept=np.bincount(place[kept], minlength=bins).tolist(),
-        others=np.bincount(place[~kept], minlength=bins).tolist(),
-        below=int(np.sum(values < low)),
-        above=int(np.sum(values >= low + bins * step)),
-        whole=whole,
-    )
+    counting = _Counting(shown, countable)
+    counting.survey(values)
+    counting.count(values, kept)
+    return counting.histogram
+
+
+class _Counting:
+    """A :func:`histogram` of values that come in batches. All go to :meth:`survey`, and then all to :meth:`count`.
+
+    Counts are always exact. Above 16 million values, the span may be narrower if most outliers come early.
+    """
+
+    def __init__(self, shown: Iterable[float], countable: bool) -> None:
+        self.histogram: Histogram | None = None
+        self._shown, self._whole = [mark for mark in shown if np.isfinite(mark)], countable
+        self._ends: list[npt.NDArray[np.float64]] = []
+        self._seen = self._held = 0
+
+    def survey(self, values: npt.NDArray[np.float64]) -> None:
+        values = values[np.flatnonzero(np.isfinite(values))]  # faster than a mask with scattered gaps
+        self._whole = self._whole and bool(np.all(values == np.rint(values)))
+        self._ends.append(values)
+        self._seen += len(values)
+        self._held += len(values)
+        most = max(_LEAST_HELD, int(_TAIL * self._seen) + 1)
+        if self._held > 4 * most:
+            held = np.concatenate(self._ends)
+            held.partition(most)
+            held[most:].partition(-most)
+            self._ends, self._held = [held[:most].copy(), held[-most:].copy()], 2 * most
+
+    def count(self, values: npt.NDArray[np.float64], kept: npt.NDArray[np.bool_]) -> None:
+        if not self._seen:
+            return
+        was, measured = self.histogram or self._empty(), np.flatnonzero(np.isfinite(values))
+        values, bins = values[measured], len(was.kept)
+        place = np.clip(np.floor((values - was.low) / was.step), 0, bins - 1).astype(np.int64)
+        others, own = np.bincount(place + bins * kept[measured], minlength=2 * bins).reshape(2, bins)
+        self.histogram = replace(
+            was,
+            kept=(own + was.kept).tolist(),
+            others=(others + was.others).tolist(),
+            below=was.below + int(np.count_nonzero(values < was.low)),
+            above=was.above + int(np.count_nonzero(values >= was.low + bins * was.step)),
+        )
+
+    def _empty(self) -> Histogram:
+        held, tail = np.sort(np.concatenate(self._ends)), int(_TAIL * self._seen)
+        self._ends.clear()
+        marks = [held[tail], held[-1 - tail], *self._shown]
+        low, high = float(min(marks)), float(max(marks))
+        if 0 <= low < 0.5 * high:
+            low = 0.0
+        width = (high - low if high > low else abs(high)) / _BINS
+        step = round_step(width if width > _LEAST_WIDTH else 0.1)
+        whole = bool(self._whole and step <= 1)
+        step = 1.0 if whole else step
+        first = np.floor(low / step) * step
+        low = first if first <= low else first - step  # the product may be rounded up, beyond the lowest value
+        bins = int(np.floor((high - low) / step)) + 1
+        return Histogram(float(low), step, [0] * bins, [0] * bins, 0, 0, whole)
 
 
 def round_step(at_least: float) -> float:

@@ -8,44 +8,26 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
-import numpy as np
-import numpy.typing as npt
-import pyarrow as pa
-import pyarrow.compute as pc
-import pyarrow.parquet as pq
-
 import faceloom
+from faceloom.curation._batches import PART
 from faceloom.curation.audit.explain import source_text
-from faceloom.curation.audit.page._added import added_columns
+from faceloom.curation.audit.page._survey import survey
 from faceloom.curation.audit.page._timelines import timelines
-from faceloom.curation.audit.page.contents import (
-    charts_and_controls,
-    failures,
-    licences,
-    otherwise_decided,
-    packed_rows,
-    rule_texts,
-    strata_json,
-)
-from faceloom.curation.audit.page.examples import Example, choose
+from faceloom.curation.audit.page.contents import rule_texts
+from faceloom.curation.audit.page.examples import Example
 from faceloom.curation.audit.page.previews import Preview, kept_preview, source_previews
-from faceloom.curation.audit.page.strata import MOST_ROWS, stratify
-from faceloom.curation.audit.what_if import rows_of_manifest
+from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.captions.store import caption_texts
-from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
+from faceloom.curation.config import other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
-from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure._said import WORDS_COLUMN
-from faceloom.curation.rules.redecide import KEPT, NO_RULE, StatisticColumns, recorded
+from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.page.html import assemble, is_page
-from faceloom.shards._composition import composition
-from faceloom.shards._traits import traits_of
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
-from faceloom.shards.receipts import refuse_put_back
-from faceloom.shards.storage import parquet_sources, read_bytes, write_atomic
+from faceloom.shards.storage import read_bytes, write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import refuse_foreign
 
@@ -56,7 +38,6 @@ _SCRIPTS = (
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
     *("added.js", "composition.js", "timeline.js", "timelines.js", "page.js"),
 )
-_DATASETS_SHOWN = 40
 _TEXT_SHOWN = 400  # characters
 _CLIP = [field.name for field in fields(Clip)]
 
@@ -94,19 +75,22 @@ def write_page(
         check_writable(out)
     refuse_foreign(out, is_audit_page)
     record = DatasetRecord.load(dataset)
-    ledger = read_ledger(dataset)
-    if not len(ledger):
-        raise UserError(
-            f"the ledger of {dataset} has no rows yet; run the same `faceloom curate` command until it finishes a block"
-        )
-    refuse_put_back(dataset, ledger)
-    say(f"{len(ledger):,} rows")
     config = recorded_config(record.config)
-    contents, examples = _contents(dataset, record, ledger, config, most_rows, review)
-    contents["time"] = timelines(dataset, record, ledger, _parts(dataset), frames_of, say)
-    contents["examples"] = _examples(dataset, ledger, examples, [*own_texts(config)], say)
-    contents["added"] = added_columns(dataset, record, ledger, [example.row for example in examples], most_rows)
-    contents["composition"] = composition(traits_of(dataset, record, [ledger]), top=8)
+    found = survey(dataset, record, config, most_rows=most_rows, review=review, named=frames_of, say=say)
+    contents: dict[str, Any] = {
+        "name": dataset.absolute().name,
+        "command": str(dataset),
+        "version": faceloom.__version__,
+        "complete": record.complete,
+        "written": _written(dataset),
+        "clips": record.manifest.clips,
+        "fingerprint": record.config_fingerprint,
+        "rules": rule_texts(config),
+        "config": other_than_default(config),
+        **found.contents,
+        "time": timelines(dataset, record, found.account, found.sources, say),
+        "examples": _examples(dataset, found.examples, [*own_texts(config)], say),
+    }
     page = render(contents)
     try:
         write_atomic(out.absolute(), page)
@@ -114,12 +98,11 @@ def write_page(
         raise UserError(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
-    packed = contents["packed"]["rows"] - len(examples)
-    failed = pc.sum(pc.equal(ledger["outcome"], "failed")).as_py()
+    packed = contents["packed"]["rows"] - len(found.examples)
     return Written(
-        rows=len(ledger),
+        rows=found.rows,
         packed=packed,
-        sampled=packed < len(ledger) - failed,
+        sampled=packed < found.rows - found.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
     )
@@ -136,46 +119,6 @@ def render(contents: Mapping[str, Any]) -> bytes:
     return assemble(_TITLE, files("faceloom.curation.audit.page") / "assets", _SCRIPTS, contents)
 
 
-def _contents(
-    dataset: Path, record: DatasetRecord, ledger: pa.Table, config: CurationConfig, most_rows: int, review: int
-) -> tuple[dict[str, Any], list[Example]]:
-    decisions = recorded(ledger, config)
-    columns = StatisticColumns(ledger, config)
-    names, positions = _datasets(ledger)
-    strata = stratify(positions, decisions, ~rows_of_manifest(ledger), most_rows)
-    examples = choose(decisions, review)
-    contents: dict[str, Any] = {
-        "name": dataset.absolute().name,
-        "command": str(dataset),
-        "version": faceloom.__version__,
-        "complete": record.complete,
-        "written": _written(dataset),
-        "clips": record.manifest.clips,
-        "fingerprint": record.config_fingerprint,
-        "rules": rule_texts(config),
-        **charts_and_controls(columns, decisions.outcome == KEPT, config),
-        "config": other_than_default(config),
-        "datasets": names,
-        "strata": strata_json(strata),
-        "packed": packed_rows(ledger, columns, strata, [example.row for example in examples], config),
-        "failures": failures(ledger),
-        "licences": licences(ledger),
-        "otherwise": otherwise_decided(columns, decisions.outcome, decisions.rule, config),
-    }
-    return contents, examples
-
-
-def _datasets(ledger: pa.Table) -> tuple[list[str], npt.NDArray[np.int64]]:
-    """The names of the largest datasets, with the rest combined under one name, and each row's position in that list."""
-    counts = ledger.group_by("dataset").aggregate([("dataset", "count")]).to_pylist()
-    names = [row["dataset"] for row in sorted(counts, key=lambda row: (-row["dataset_count"], row["dataset"]))]
-    if len(names) > _DATASETS_SHOWN:
-        rest = len(names) - _DATASETS_SHOWN + 1
-        names = [*names[: _DATASETS_SHOWN - 1], f"{rest} smaller datasets"]
-    found = pc.fill_null(pc.index_in(ledger["dataset"], pa.array(names, pa.string())), len(names) - 1)
-    return names, np.asarray(found.to_numpy(), np.int64)
-
-
 def _written(dataset: Path) -> str:
     """When the newest ledger fragment was written, in UTC, to the minute."""
     newest = max((path.stat().st_mtime for path in (dataset / LEDGER_FOLDER).glob("part-*.parquet")), default=0.0)
@@ -184,17 +127,15 @@ def _written(dataset: Path) -> str:
 
 def _examples(
     dataset: Path,
-    ledger: pa.Table,
-    examples: Sequence[Example],
+    examples: Sequence[tuple[Example, Mapping[str, Any]]],
     text_columns: Sequence[str],
     say: Callable[[str], None],
 ) -> list[dict[str, Any]]:
-    rows = ledger.take(pa.array([example.row for example in examples], pa.int64())).to_pylist()
-    parts = list(map(_parts(dataset), (example.row for example in examples)))
+    rows = [row for _, row in examples]
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
     said: dict[str, str] = {}
-    for part in set(parts):
-        said |= caption_texts(dataset, part, [row for row, its in zip(rows, parts, strict=True) if its == part])
+    for part in {row[PART] for row in rows}:
+        said |= caption_texts(dataset, part, [row for row in rows if row[PART] == part])
     lost = [row for row in rows if row["outcome"] != "kept"]
     shown = [_rejected_part(row) for row in lost]
     from_sources = source_previews(
@@ -202,9 +143,9 @@ def _examples(
         {clip.clip_id: text_boxes[row["clip_id"]] for clip, row in zip(shown, lost, strict=True)},
     )
     made = []
-    for number, (example, row, part) in enumerate(zip(examples, rows, parts, strict=True), 1):
+    for number, (example, row) in enumerate(examples, 1):
         if row["outcome"] == "kept":
-            preview = kept_preview(dataset, part, row["clip_id"], text_boxes[row["clip_id"]])
+            preview = kept_preview(dataset, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
         else:
             preview = next(from_sources)
         texts = [[name, row[name][:_TEXT_SHOWN]] for name in text_columns if row.get(name) and name != WORDS_COLUMN]
@@ -222,14 +163,6 @@ def _rejected_part(row: Mapping[str, Any]) -> Clip:
         return clip
     longest = max(own, key=lambda each: each["t1_s"] - each["t0_s"])
     return replace(clip, t0_s=longest["t0_s"], t1_s=longest["t1_s"])
-
-
-def _parts(dataset: Path) -> Callable[[int], int]:
-    """A function that returns the part of a row, given its position in the whole ledger."""
-    fragments = sorted((dataset / LEDGER_FOLDER).glob("part-*.parquet"))
-    ends = np.cumsum([pq.read_metadata(source).num_rows for _, source in parquet_sources(fragments)])
-    numbers = [int(fragment.stem.removeprefix("part-")) for fragment in fragments]
-    return lambda row: numbers[int(np.searchsorted(ends, row, side="right"))]
 
 
 def _example(example: Example, row: Mapping[str, Any], preview: Preview) -> dict[str, Any]:

@@ -6,6 +6,7 @@ its stratum.
 """
 
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -36,7 +37,7 @@ class Stratum:
 
 
 def stratify(
-    dataset: npt.NDArray[np.int64],
+    dataset: npt.NDArray[np.integer[Any]],
     recorded: Decisions,
     further: npt.NDArray[np.bool_],
     most_rows: int = MOST_ROWS,
@@ -46,11 +47,11 @@ def stratify(
     With at most ``most_rows`` decided rows, all are taken. Otherwise, small strata are taken whole, and the others are
     sampled.
     """
-    outcome, rule = recorded.outcome.astype(np.int64), recorded.rule.astype(np.int64)
-    key = ((dataset * len(OUTCOMES) + outcome) * 256 + rule + 1) * 2 + further
+    outcome, rule = recorded.outcome, recorded.rule
+    key = ((dataset.astype(np.int32) * len(OUTCOMES) + outcome) * 256 + rule + 1) * 2 + further
     order = np.argsort(key, kind="stable")
-    starts = np.flatnonzero(np.diff(key[order], prepend=-1))
-    groups = np.split(order, starts[1:]) if len(order) else []
+    key.sort()
+    groups = np.split(order, np.flatnonzero(key[1:] != key[:-1]) + 1) if len(order) else []
     decided = int(np.sum(outcome != FAILED))
     rng = np.random.default_rng(_SEED)
     strata = []
@@ -71,7 +72,7 @@ def stratify(
                 rule=int(rule[first]),
                 further=bool(further[first]),
                 size=len(rows),
-                rows=taken,
+                rows=taken.copy(),  # a view would hold the order of all rows
             )
         )
     return strata

@@ -1,0 +1,53 @@
+"""A DuckDB for intermediate results that may not fit into memory."""
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import duckdb
+import pyarrow as pa
+
+from faceloom.errors import UserError
+
+_MEMORY = "512MiB"
+_ROWS = 65_536
+
+
+class Scratch:
+    """Tables that are filled in batches and then queried."""
+
+    def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
+        self._connection = connection
+        self._tables: set[str] = set()
+
+    def append(self, name: str, rows: pa.Table) -> None:
+        """Add ``rows`` to the table ``name``, which the first call creates."""
+        relation = self._connection.from_arrow(rows)
+        (relation.insert_into if name in self._tables else relation.create)(name)
+        self._tables.add(name)
+
+    def run(self, statement: str) -> None:
+        """Run a statement that has no result."""
+        self._connection.execute(statement)
+
+    def select(self, query: str) -> Iterator[pa.Table]:
+        """The result in batches. Read all of them before the next call."""
+        for batch in self._connection.sql(query).to_arrow_reader(_ROWS):
+            yield pa.Table.from_batches([batch])
+
+
+@contextmanager
+def scratch_database() -> Iterator[Scratch]:
+    """What exceeds 512 MiB lies in a temporary folder. Raises :class:`UserError` if it cannot be written there."""
+    with tempfile.TemporaryDirectory(prefix="faceloom-scratch-") as folder:
+        # With one thread, sums are added up in the same order every time.
+        settings = {"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}
+        try:
+            with duckdb.connect(config={**settings}) as connection:
+                connection.execute("SET enable_progress_bar=false")
+                yield Scratch(connection)
+        except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:
+            raise UserError(
+                f"cannot hold intermediate results in {folder} ({str(error).splitlines()[0]}); "
+                "free some space, or set TMPDIR to another folder"
+            ) from None
