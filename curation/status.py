@@ -1,20 +1,24 @@
 """The state of a dataset's run, read from its files alone: from any terminal, during the run and after it."""
 
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation._batches import Fragments
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import stretch_batches
+from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
 from faceloom.curation.display import outcome_counts
-from faceloom.curation.ledger import committed, manifest_rows, read_ledger
+from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
 from faceloom.shards.dataset import DatasetRecord
+
+_COUNTED = ["of_clip", "outcome", "rule", "error"]
 
 
 @dataclass(frozen=True)
@@ -28,6 +32,7 @@ class Status:
     blocks: int
     """Number of committed blocks."""
     drivers: tuple[Sighting, ...]
+    _surveyed: tuple[Fragments, Sources] | None = field(default=None, repr=False, compare=False)
 
     @property
     def clips_decided(self) -> int:
@@ -42,7 +47,7 @@ class Status:
     @cached_property
     def time(self) -> Account:
         """Where the time of the decided footage went. It is read from the ledger on first use."""
-        return account_of(stretch_batches(self.dataset))
+        return account_of(stretch_batches(self.dataset, self._surveyed))
 
     @property
     def _of_manifest(self) -> pa.Table:
@@ -91,8 +96,13 @@ def status_of(dataset: Path) -> Status:
     record = DatasetRecord.load(dataset).in_work(dataset)
     leases = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(found for path in leases if (found := sighting(path)) is not None)
-    ledger = read_ledger(dataset, ["of_clip", "outcome", "rule", "error"])
-    return Status(dataset, record, ledger, len(committed(dataset, record.manifest.blocks)), drivers)
+    fragments, survey, tables = Fragments(dataset), SourceSurvey(), []
+    for batch in fragments.batches([*_COUNTED, *KEYS]):
+        survey.add(batch)
+        tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
+    ledger = pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_COUNTED)
+    blocks = len(committed(dataset, record.manifest.blocks))
+    return Status(dataset, record, ledger, blocks, drivers, (fragments, survey.finish()))
 
 
 def _driver(driver: Sighting) -> list[str]:

@@ -32,18 +32,20 @@ class Scratch:
 
     def select(self, query: str) -> Iterator[pa.Table]:
         """The result in batches. Read all of them before the next call."""
-        for batch in self._connection.sql(query).to_arrow_reader(_ROWS):
-            yield pa.Table.from_batches([batch])
+        try:
+            for batch in self._connection.sql(query).to_arrow_reader(_ROWS):
+                yield pa.Table.from_batches([batch])
+        except OSError as error:  # how Arrow passes on the errors of a running query
+            raise duckdb.IOException(str(error)) from None
 
 
 @contextmanager
 def scratch_database() -> Iterator[Scratch]:
     """What exceeds 512 MiB lies in a temporary folder. Raises :class:`UserError` if it cannot be written there."""
     with tempfile.TemporaryDirectory(prefix="faceloom-scratch-") as folder:
-        # With one thread, sums are added up in the same order every time.
-        settings = {"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}
         try:
-            with duckdb.connect(config={**settings}) as connection:
+            # With one thread, sums are added up in the same order every time.
+            with duckdb.connect(config={"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}) as connection:
                 connection.execute("SET enable_progress_bar=false")
                 yield Scratch(connection)
         except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:

@@ -19,15 +19,19 @@ LOOKED_UP = 200
 """For so many clips without ``stretches``, the place of the first sample is read from its shard."""
 
 
-def stretch_batches(dataset: Path) -> Iterator[pa.Table]:
+def stretch_batches(dataset: Path, surveyed: tuple[Fragments, Sources] | None = None) -> Iterator[pa.Table]:
     """All stretches of ``dataset``, in tables that each have whole sources; see :func:`stretch_table`.
 
-    Memory holds a few batches, and a few numbers per source. Raises :class:`UserError` if the ledger cannot be read.
+    The ledger is read twice, or once if its sources were ``surveyed`` already. Memory holds a few batches, and a few numbers
+    per source. Raises :class:`UserError` if the ledger cannot be read.
     """
-    fragments, survey = Fragments(dataset), SourceSurvey()
-    for batch in fragments.batches(KEYS):
-        survey.add(batch)
-    for _, stretches in rows_and_stretches(dataset, survey.finish(), fragments.batches(COLUMNS)):
+    if surveyed is None:
+        fragments, survey = Fragments(dataset), SourceSurvey()
+        for batch in fragments.batches(KEYS):
+            survey.add(batch)
+        surveyed = fragments, survey.finish()
+    fragments, sources = surveyed
+    for _, stretches in rows_and_stretches(dataset, sources, fragments.batches(COLUMNS)):
         yield stretches
 
 

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -161,13 +161,11 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
 def _batches_of(fragments: Fragments, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
     """Batches with the :func:`ledger_columns` and ``more``."""
     marks = SCHEMA.field("leap_marks")
+    # A later version may have resumed the run. Then the earlier rows count as rows without marks.
+    last_has_marks = cache(lambda: next(read_fragments(fragments.paths[-1:], [marks.name])).num_columns > 0)
     for batch in fragments.batches([*ledger_columns(was), *more]):
-        # A later version may have resumed the run. Then the earlier rows count as rows without marks.
-        lacking = marks.name not in batch.column_names
-        if lacking and next(read_fragments(fragments.paths[-1:], [marks.name])).num_columns:
-            yield batch.append_column(marks, pa.nulls(len(batch), marks.type))
-        else:
-            yield batch
+        lacking = marks.name not in batch.column_names and last_has_marks()
+        yield batch.append_column(marks, pa.nulls(len(batch), marks.type)) if lacking else batch
 
 
 @dataclass(frozen=True)
@@ -184,7 +182,7 @@ class _Deciding:
     """Decides a ledger again, batch by batch. What depends on other rows is settled at the end.
 
     ``ahead`` gives the same rows. They are read only if a rule was switched on, and only until one has its statistics.
-    Without ``values``, the result's decisions have empty values and thresholds, which leaves 25 of 57 bytes per row.
+    Without ``values``, the result's decisions have empty values and thresholds, which saves 32 bytes per row.
     """
 
     def __init__(

@@ -84,13 +84,16 @@ def survey(
         added, made_of = AddedColumns(dataset, record, scratch), RunningComposition(dataset, record, scratch)
         for batch in fragments.batches([*_FIRST_READ, *statistics_under(config)]):
             if kept_out.rows(batch).any():
-                receipts.refuse_put_back(dataset, batch)
+                receipts.refuse_put_back(
+                    dataset, batch
+                )  # reads the receipts again, so it is not called for every batch
             columns = statistic_columns(batch, config)
             rows.survey(batch, columns)
             charts.survey(columns, len(batch))
             added.survey(batch, values_of(dataset, added.measures, batch))
-            for each in (failures, licences, seen):
-                each.add(batch)
+            failures.add(batch)
+            licences.add(batch)
+            seen.add(batch)
             say(f"{rows.total:,} rows")
         if not rows.total:
             raise UserError(
@@ -148,7 +151,7 @@ class _Rows:
     def survey(self, batch: pa.Table, statistics: dict[str, npt.NDArray[np.float64]]) -> None:
         decisions, names = recorded(batch, self._config), batch["dataset"].combine_chunks().dictionary_encode()
         numbers = [self._datasets.setdefault(name, len(self._datasets)) for name in names.dictionary.to_pylist()]
-        columns = {
+        columns: dict[str, npt.NDArray[Any]] = {
             "dataset": np.array(numbers, np.min_scalar_type(len(self._datasets)))[names.indices.to_numpy()],
             "further": ~rows_of_manifest(batch),
             "outcome": decisions.outcome,

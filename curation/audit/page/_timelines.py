@@ -74,10 +74,11 @@ class SourceSample:
         rows = self._winning(rows)
         sources, at = np.unique(rows[SOURCE].to_numpy(), return_inverse=True)
         recorded, lane = (conformed(rows)[name] for name in ("stretches", "lane"))
-        sizes = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
-        sizes = sizes - np.bincount(at, pc.is_valid(lane).to_numpy())  # they are among the stretches
-        sizes = np.maximum(sizes, np.bincount(at, pc.is_null(recorded).to_numpy()))  # unless a repack has dropped those
-        lots, sizes = np.append(self._winners, self._lots[sources]), np.append(self._sizes, sizes)
+        told = np.bincount(at, pc.fill_null(pc.list_value_length(recorded), 1).to_numpy())
+        # Rows with a lane are among the stretches, unless a repack has dropped those.
+        laned, bare = (np.bincount(at, each.to_numpy()) for each in (pc.is_valid(lane), pc.is_null(recorded)))
+        lots = np.append(self._winners, self._lots[sources])
+        sizes = np.append(self._sizes, np.maximum(told - laned, bare))
         order = np.argsort(lots, kind="stable")
         fitting = max(1, min(MOST_SOURCES, int(np.sum(np.cumsum(sizes[order]) <= MOST_STRETCHES))))
         if fitting < len(order):

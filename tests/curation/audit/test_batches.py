@@ -22,6 +22,7 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.shards._composition import composition
 from faceloom.shards._measures import read_measures, read_values
+from faceloom.shards._scratch_sql import scratch_database
 from faceloom.shards._traits import read_traits
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.large_ledgers import add_columns, add_relations, as_built, in_fragments, write_fragments
@@ -197,12 +198,22 @@ def test_a_fragment_that_changes_between_two_readings_is_named_and_a_new_one_is_
         list(fragments.batches(["outcome"]))
 
 
+def test_a_full_temporary_folder_is_named():
+    def fill():
+        with scratch_database() as scratch:
+            scratch.run("SET memory_limit='16MiB'; SET max_temp_directory_size='1MiB'")
+            list(scratch.select("SELECT DISTINCT range FROM range(5000000)"))
+
+    with pytest.raises(UserError, match="set TMPDIR to another folder"):
+        fill()
+
+
 @pytest.fixture(scope="module")
 def large(tmp_path_factory):
     return built(tmp_path_factory.mktemp("large"), spread(as_built(20_000)), 1000)
 
 
-@pytest.mark.parametrize("command", ["what-if", "audit"])
+@pytest.mark.parametrize("command", ["what-if", "audit", "status"])
 def test_the_ledger_is_read_twice_and_never_held(command, large, tmp_path, run, monkeypatch):
     monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 2000)
     read, held, reads = pq.ParquetFile.read, [], Counter()
@@ -229,7 +240,8 @@ def test_the_ledger_is_read_twice_and_never_held(command, large, tmp_path, run, 
         if command == "audit":
             contents(large)
         else:
-            assert run("what-if", large, YAW, "--out", tmp_path / "moves.csv")[0] == 0
+            options = [YAW, "--out", tmp_path / "moves.csv"] if command == "what-if" else []
+            assert run(command, large, *options)[0] == 0
     finally:
         tracemalloc.stop()
     assert list((+reads).values()) == [2] * 20
