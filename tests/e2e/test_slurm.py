@@ -202,6 +202,12 @@ def test_each_rank_of_a_node_finds_its_gpu_and_a_hung_run_is_requeued(slurm, fol
     assert set(re.findall("rank .*", job.output())) == {f"rank {rank}/4: {rank % 2} of 0,1" for rank in range(4)}
 
 
+def test_a_build_that_crashes_keeps_the_logs_of_ray(slurm, folder, temporary):
+    job = submit_stand_in(slurm, folder, "build.sbatch", "kill -KILL $$", "--nodes=1", TMPDIR=str(temporary))
+    assert job.end() == ("FAILED", 137, 0), job.output()
+    assert Path(re.search(r"Ray's logs are in (\S+)", job.output())[1], "raylet.out").exists()
+
+
 def test_ranks_have_time_to_save_when_a_run_is_stopped_for_good(slurm, folder):
     script = 'trap "sleep $((RANK * 6)); echo saved; exit 143" TERM; echo at work; while :; do sleep 1; done'
     job = submit_stand_in(slurm, folder, "train.sbatch", script, "--gpus-per-node=0")
