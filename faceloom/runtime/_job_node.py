@@ -8,7 +8,7 @@ import shutil
 import socket
 import sys
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from ray._private import services
 from ray._private.node import Node
@@ -33,8 +33,8 @@ class _Node(Node):  # type: ignore[misc,unused-ignore]
 class JobNode:
     """Runs during its ``with`` block: as a head that listens on ``port``, or as a member of the cluster at ``head``.
 
-    It offers the cores and memory that this process may use, and the GPUs of ``CUDA_VISIBLE_DEVICES``. Raises
-    :class:`UserError` if it does not start.
+    It offers the cores and memory that this process may use, and the GPUs of ``CUDA_VISIBLE_DEVICES``. Its end is
+    that of all processes that this one has started. Raises :class:`UserError` if it does not start.
     """
 
     def __init__(self, *, port: int | None = None, head: str | None = None) -> None:
@@ -47,12 +47,12 @@ class JobNode:
             self._folder = tempfile.mkdtemp(prefix="ray-", dir=_short_folder())
             undo.callback(self._remove_folder)
             spilled = undo.enter_context(tempfile.TemporaryDirectory(prefix="ray-", ignore_cleanup_errors=True))
+            undo.callback(_kill_descendants)
             try:
                 self._node = self._start(spilled)
             except Exception as error:  # Ray raises plain ones
                 self.keep_logs()
                 raise UserError(f"Ray did not start on {socket.gethostname()}: {error}") from None
-            undo.callback(self._node.kill_all_processes, check_alive=False, wait=True)
             self._undo = undo.pop_all()
         return self
 
@@ -114,6 +114,17 @@ def refuses(address: tuple[str, int]) -> bool | None:
     except OSError:
         return None
     return False
+
+
+def _kill_descendants() -> None:
+    """Ray would kill only its own children. An agent that is still starting would live on, and make its folder again."""
+    import psutil  # Ray has put its own copy on the path
+
+    processes = psutil.Process().children(recursive=True)
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+    psutil.wait_procs(processes, timeout=5)
 
 
 def _short_folder() -> str:

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import psutil
 import pytest
 import yaml
 
@@ -202,10 +203,14 @@ def test_each_rank_of_a_node_finds_its_gpu_and_a_hung_run_is_requeued(slurm, fol
     assert set(re.findall("rank .*", job.output())) == {f"rank {rank}/4: {rank % 2} of 0,1" for rank in range(4)}
 
 
-def test_a_build_that_crashes_keeps_the_logs_of_ray(slurm, folder, temporary):
+def test_a_build_that_crashes_leaves_the_logs_of_ray_and_no_process(slurm, folder, temporary):
     job = submit_stand_in(slurm, folder, "build.sbatch", "kill -KILL $$", "--nodes=1", TMPDIR=str(temporary))
     assert job.end() == ("FAILED", 137, 0), job.output()
     assert Path(re.search(r"Ray's logs are in (\S+)", job.output())[1], "raylet.out").exists()
+    # It ended before Ray's agents had started.
+    assert not [
+        process for process in psutil.process_iter(["cmdline"]) if str(temporary) in str(process.info["cmdline"])
+    ]
 
 
 def test_ranks_have_time_to_save_when_a_run_is_stopped_for_good(slurm, folder):
@@ -226,8 +231,9 @@ def test_a_job_does_not_requeue_itself_for_ever(slurm, folder, file):
 
 
 @pytest.mark.parametrize("file", ["build.sbatch", "train.sbatch"])
-def test_a_cancelled_job_stays_cancelled(slurm, folder, file):
-    job = submit_stand_in(slurm, folder, file, "echo at work; exec sleep 600", "--nodes=1", "--gpus-per-node=0")
+def test_a_cancelled_job_stays_cancelled(slurm, folder, temporary, file):
+    script = "echo at work; exec sleep 600"
+    job = submit_stand_in(slurm, folder, file, script, "--nodes=1", "--gpus-per-node=0", TMPDIR=str(temporary))
     job.wait_until(lambda: "at work" in job.output())
     processes = job.processes()
     slurm.run("scancel", job.id)
