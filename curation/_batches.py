@@ -12,6 +12,7 @@ from faceloom.errors import UserError
 from faceloom.shards.dataset import LEDGER_FOLDER
 
 BATCH_ROWS = 16_384
+_BATCH_FRAGMENTS = 512  # each column of each takes memory, however few rows it has
 ROW, PART = "#row", "#part"
 """Columns that a batch gets: the position of a row in the whole ledger, and the part of its fragment."""
 
@@ -38,7 +39,7 @@ class Fragments:
                 raise UserError(f"{path} changed while it was being read; run the command again")
             held[int(path.stem.removeprefix("part-"))] = fragment
             rows += len(fragment)
-            if rows >= BATCH_ROWS or (rows and path is self.paths[-1]):
+            if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_FRAGMENTS or path is self.paths[-1]):
                 batch = joined(held.values()).append_column(ROW, [np.arange(start, start + rows)])
                 batch = batch.append_column(PART, [np.repeat(list(held), [len(each) for each in held.values()])])
                 held, start, rows = {}, start + rows, 0
