@@ -3,7 +3,7 @@
     python -m bench.ledgers [--rows 1000000] [--fragment-rows 4096] [--kinds curate build] [--before CHECKOUT]
 
 Ledgers are synthetic and seeded: 65 536 rows, repeated with other ids and sources. Every rule rejects some clips. There are
-no videos and no shards, so the page has no previews. Ten million rows take about 5 GB in the temporary folder.
+no videos and no shards, so the page has no previews. Ten million rows take 5.4 GB in the temporary folder.
 
 - curate: each row is a source, as with the defaults of `curate`.
 - build: every second was tried. A source has about 70 rows, most of them samples, and 120 stretches. `faceloom measure`
