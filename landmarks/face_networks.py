@@ -11,6 +11,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.landmarks._wide_slopes import with_wide_slopes
 from faceloom.landmarks.litert import Detector, load, warp
 from faceloom.landmarks.record import POINTS
 
@@ -77,7 +78,7 @@ class FaceMesh:
     """The networks for landmarks and blendshapes."""
 
     def __init__(self, task_file: Path) -> None:
-        self._mesh = load(_read(task_file, "face_landmarks_detector"))
+        self._mesh = load(with_wide_slopes(_read(task_file, "face_landmarks_detector")))
         self._blendshapes = load(_read(task_file, "face_blendshapes"))
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:

@@ -16,8 +16,10 @@ from faceloom import config
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.steps.examine import FaceTools
 from faceloom.errors import UserError
+from faceloom.landmarks._wide_slopes import with_wide_slopes
 from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.landmarker import Landmarker
+from faceloom.landmarks.litert import load
 from tests import fetched
 
 
@@ -130,3 +132,11 @@ def test_a_plain_wall_is_no_face(task_file: Path) -> None:
     assert FaceDetector.short_range(task_file).detect(wall, max_overlap=0.3) == []
     place = Detection(1.0, np.array([[20.0, 20.0], [80.0, 80.0]]), np.array([[35.0, 40.0], [65.0, 40.0]]))
     assert FaceMesh(task_file).fit(wall, place) is None
+
+
+def test_wide_slopes_change_the_model_and_no_bit_of_its_results(task_file, man):
+    model = zipfile.ZipFile(task_file).read("face_landmarks_detector.tflite")
+    wide, pixels = with_wide_slopes(model), cv2.resize(man[0], (256, 256)) / np.float32(255)
+    assert len(wide) > len(model)
+    for found, expected in zip(load(wide)(pixels), load(model)(pixels), strict=True):
+        np.testing.assert_array_equal(found, expected)
