@@ -2,11 +2,13 @@
 
 import io
 import itertools
-from collections.abc import Iterable
-from typing import Literal
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Literal, cast
 
 import av
 import numpy as np
+from av.video.reformatter import VideoReformatter
 
 from faceloom.shards.decord_reader import decord_errors, open_reader
 
@@ -24,19 +26,39 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
     """
     if decoder not in ("pyav", "decord"):
         raise ValueError(f"decoder must be 'pyav' or 'decord', not {decoder!r}")
+    with _opened(video) as stream:
+        if decoder == "pyav":
+            converter = VideoReformatter()  # each frame would make its own, with a thread for each core
+            return np.stack([_rgb(frame, converter) for frame in _frames(stream, _MAX_FRAMES)])
+        # decord has no limits, and guesses the format from the first bytes.
+        if video[4:8] != b"ftyp" or not stream.codec_context or not 0 < stream.width * stream.height <= _MAX_PIXELS:
+            raise av.InvalidDataError(0, "it is not an MP4 with pictures of at most 8K")
+        return _with_decord(video)
+
+
+def _decode_some(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]:
+    """The ``wanted`` frames of :func:`decode_video`, by their numbers. Decoding ends after the last of them."""
+    with _opened(video) as stream:
+        frames = enumerate(_frames(stream, max(wanted) + 1))
+        return {at: _rgb(frame, VideoReformatter()) for at, frame in frames if at in wanted}
+
+
+@contextmanager
+def _opened(video: bytes) -> Iterator[av.VideoStream]:
     with av.open(io.BytesIO(video), "r", format="mp4", options=_LIMITS, metadata_errors="replace") as container:
         if not container.streams.video:
             raise av.InvalidDataError(0, "it has no video stream")
-        stream = container.streams.video[0]
-        if decoder == "decord":
-            # decord has no limits, and guesses the format from the first bytes.
-            if video[4:8] != b"ftyp" or not stream.codec_context or not 0 < stream.width * stream.height <= _MAX_PIXELS:
-                raise av.InvalidDataError(0, "it is not an MP4 with pictures of at most 8K")
-            return _with_decord(video)
-        stream.thread_count = 1
-        stream.codec_context.options = {"max_pixels": _LIMITS["max_pixels"]}
-        frames = itertools.islice(container.decode(stream), _MAX_FRAMES)
-        return np.stack([frame.to_ndarray(format="rgb24") for frame in frames])
+        yield container.streams.video[0]
+
+
+def _frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
+    stream.thread_count = 1
+    stream.codec_context.options = {"max_pixels": _LIMITS["max_pixels"]}
+    return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), most)
+
+
+def _rgb(frame: av.VideoFrame, converter: VideoReformatter) -> np.ndarray:
+    return np.asarray(converter.reformat(frame, format="rgb24", threads=1).to_ndarray())
 
 
 def _with_decord(video: bytes) -> np.ndarray:

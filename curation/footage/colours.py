@@ -54,7 +54,7 @@ class RgbConverter:
         wide = frame.color_primaries in (ColorPrimaries.BT2020, ColorPrimaries.SMPTE432)
         if wide or frame.color_trc in HDR:
             frame = self._in_sdr(frame)
-        pixels: np.ndarray = self._to_rgb.reformat(frame, format="rgb24").to_ndarray()
+        pixels: np.ndarray = self._to_rgb.reformat(frame, format="rgb24", threads=1).to_ndarray()
         if opacity is not None:
             self.transparent = True
             pixels = 255 - cv2.multiply(255 - pixels, cv2.merge([opacity] * 3), scale=1 / 255)
@@ -65,7 +65,7 @@ class RgbConverter:
         form = frame.format
         if not form.has_palette and len(form.components) not in (2, 4):
             return None
-        opacity = np.ascontiguousarray(self._to_rgba.reformat(frame, format="rgba").to_ndarray()[..., 3])
+        opacity = np.ascontiguousarray(self._to_rgba.reformat(frame, format="rgba", threads=1).to_ndarray()[..., 3])
         unused = form.is_rgb and not opacity.any()  # RGB in 32 bits may leave the fourth byte at 0
         return None if unused or opacity.min() >= _OPAQUE else opacity
 
@@ -73,7 +73,7 @@ class RgbConverter:
         wanted = (frame.color_trc, frame.color_primaries, frame.width, frame.height)
         if self._table is None or self._table_is_for != wanted:
             self._table, self._table_is_for = _filter(*wanted), wanted
-        self._table.push(self._to_deep.reformat(frame, format=_DEEP))
+        self._table.push(self._to_deep.reformat(frame, format=_DEEP, threads=1))
         converted = self._table.pull()
         assert isinstance(converted, av.VideoFrame)
         return converted

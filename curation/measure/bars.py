@@ -55,7 +55,8 @@ class _Side:
 
     def _look(self, view: np.ndarray, part: slice) -> None:
         # In 16 bits, because differences of unsigned bytes wrap around.
-        difference = np.abs(view[part].astype(np.int16) - self._colour).max(axis=2)
+        red, green, blue = (np.abs(view[part, :, at].astype(np.int16) - self._colour[at]) for at in range(3))
+        difference = np.maximum(np.maximum(red, green), blue)  # many times as fast as max over a last axis of 3
         self._differences[part] += difference.mean(axis=1)
         self._shares[part] = np.minimum(self._shares[part], 1 - (difference > _TOLERANCE).mean(axis=1))
 
