@@ -59,7 +59,10 @@ def _footage_row(plan: CurationPlan) -> dict[str, str]:
 
 def flow_words(flow: FlowConfig) -> str:
     """How flow is computed, in a few words."""
-    return "none" if flow.model == "none" else f"{flow.model}, scale {flow.scale:g}, {flow.iterations} iterations"
+    every = "" if flow.every == 1 else f", every {flow.every} frames"
+    return (
+        "none" if flow.model == "none" else f"{flow.model}, scale {flow.scale:g}, {flow.iterations} iterations{every}"
+    )
 
 
 def plan_table(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSizes) -> Table:

@@ -9,6 +9,7 @@ needed, so that its variant can change without computing flow again.
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -17,6 +18,8 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation.measure._pair_flow import pair_flows
+from faceloom.curation.measure.raft import _convolve_in_bfloat16, _streamline
 from faceloom.curation.measure.raft import load_raft as load_raft
 from faceloom.curation.measure.raft import torchvision_name as torchvision_name  # its former place
 from faceloom.host.device import Device, computes_bfloat16, repeatable_inference, torch_device
@@ -47,6 +50,9 @@ class FlowConfig(Section):
     """Factor by which frames are shrunk for RAFT. The flow is scaled back to the full frame."""
     iterations: int = Field(default=12, ge=1)
     """Iterations of RAFT per pair of frames. Fewer are faster and less exact."""
+    every: int = Field(default=1, ge=1, le=STRIDE, exclude_if=lambda every: every == 1)
+    """RAFT sees every so many frames. Above 1, cheaper methods divide its flow among the pairs in between. That is better
+    for faces that hardly move, and a little worse for quick motion."""
     device: Device = "auto"
     """``auto`` uses a GPU if torch finds one."""
     dtype: Literal["auto", "fp32", "bf16"] = Field(default="auto", exclude_if=lambda dtype: dtype == "auto")
@@ -96,7 +102,9 @@ class FlowEstimator:
         else:
             self.dtype = config.dtype
         self._raft = load_raft(config.model, weights).to(self.device)
-        if self.dtype == "bf16":
+        if config.every > 1:  # this changes the last bits, and older datasets keep theirs
+            _streamline(self._raft, self.dtype == "bf16")
+        elif self.dtype == "bf16":
             _convolve_in_bfloat16(self._raft)
 
     def pairs(self, frames: np.ndarray) -> Iterator[np.ndarray]:
@@ -113,30 +121,46 @@ class FlowEstimator:
                 "differ in their last bits; call torch.set_num_threads before using the estimator"
             )
         height, width = frames.shape[1:3]
-        small_height, small_width = (max(1, round(side * self.config.scale)) for side in (height, width))
+        size = max(1, round(width * self.config.scale)), max(1, round(height * self.config.scale))
+        if size != (width, height):
+            frames = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in frames])
+        for flow in self._of_raft(frames) if self.config.every == 1 else self._refined(frames):
+            yield _to_full_size(flow, height, width)
+
+    def _refined(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+        """As :meth:`_of_raft`, but RAFT sees only some frames. None of its steps spans two latent frames."""
+        last = len(frames) - 1
+        seen = [at for at in range(last + 1) if at in (0, last) or (at - 1) % STRIDE % self.config.every == 0]
+        height, width = frames.shape[1:3]
+        frames = np.pad(frames, [(0, 0), *((0, _legal_side(side) - side) for side in (height, width)), (0, 0)], "edge")
+        greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames]
+        for (start, stop), flow in zip(pairwise(seen), self._of_raft(frames[seen]), strict=True):
+            yield from (each[:height, :width] for each in pair_flows(flow, greys[start : stop + 1]))
+
+    def _of_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+        """The flow of each pair of ``frames``, at their size."""
+        import torch
+
+        height, width = frames.shape[1:3]
         carried: torch.Tensor | None = None
         for start in range(0, len(frames) - 1, self.config.batch_pairs):
-            batch = frames[start : start + self.config.batch_pairs + 1]
             with repeatable_inference():
-                images = self._images(batch, small_height, small_width)
+                images = self._images(frames[start : start + self.config.batch_pairs + 1])
                 # Each frame is the second of one pair and the first of the next. Its features are computed once.
                 fresh = self._raft.feature_encoder(images if carried is None else images[1:])
                 features = fresh if carried is None else torch.cat([carried, fresh])
                 carried = features[-1:]
                 flow = raft_flow(self._raft, images[:-1], features[:-1], features[1:], self.config.iterations)
                 # Cut off the padding at the right and the bottom.
-                array = flow[:, :, :small_height, :small_width].permute(0, 2, 3, 1).cpu().numpy()
-            for pair in array:
-                yield _to_full_size(pair, height, width)
+                array = flow[:, :, :height, :width].permute(0, 2, 3, 1).cpu().numpy()
+            yield from array
 
-    def _images(self, frames: np.ndarray, height: int, width: int) -> "torch.Tensor":
-        """Frames as input for RAFT: float32 [T, 3, H', W'] in [−1, 1], shrunk, with edges repeated up to a valid size."""
+    def _images(self, frames: np.ndarray) -> "torch.Tensor":
+        """Frames as input for RAFT: float32 [T, 3, H', W'] in [−1, 1], with edges repeated up to a valid size."""
         import torch
 
-        if (height, width) != frames.shape[1:3]:
-            frames = np.stack([cv2.resize(frame, (width, height), interpolation=cv2.INTER_AREA) for frame in frames])
         images = torch.from_numpy(np.ascontiguousarray(frames)).to(self.device).permute(0, 3, 1, 2).float() / 127.5 - 1
-        right, bottom = (_legal_side(side) - side for side in (width, height))
+        right, bottom = (_legal_side(side) - side for side in frames.shape[2:0:-1])
         return torch.nn.functional.pad(images, (0, right, 0, bottom), mode="replicate")
 
 
@@ -165,21 +189,6 @@ def raft_flow(
     mask = None if raft.mask_predictor is None else raft.mask_predictor(hidden)
     upsampled: torch.Tensor = upsample_flow(flow=target - origin, up_mask=mask)
     return upsampled
-
-
-def _convolve_in_bfloat16(raft: Any) -> None:
-    """Let the convolutions of ``raft`` compute in bfloat16.
-
-    What is between them stays in float32: places and correlations need more bits, and so does the state that is carried from
-    one iteration to the next if a face hardly moves.
-    """
-    import torch
-
-    for module in raft.modules():
-        if isinstance(module, torch.nn.Conv2d):
-            module.bfloat16()
-            module.register_forward_pre_hook(lambda _module, given: (given[0].bfloat16(),))
-            module.register_forward_hook(lambda _module, _given, result: result.float())
 
 
 def foreground(magnitude: np.ndarray) -> tuple[np.ndarray, ForegroundStats]:
@@ -254,5 +263,6 @@ def _to_full_size(flow: np.ndarray, height: int, width: int) -> np.ndarray:
     if (small_height, small_width) == (height, width):
         return np.ascontiguousarray(flow)
     stretch = np.array([width / small_width, height / small_height], np.float32)
-    resized: np.ndarray = cv2.resize(flow, (width, height), interpolation=cv2.INTER_LINEAR) * stretch
+    resized: np.ndarray = cv2.resize(flow, (width, height), interpolation=cv2.INTER_LINEAR)
+    resized *= np.tile(stretch, (width, 1))  # NumPy is slow on rows of two numbers
     return resized

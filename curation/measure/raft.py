@@ -1,4 +1,4 @@
-"""Loads RAFT's published weights into torchvision's modules."""
+"""Loads RAFT's published weights into torchvision's modules, and fits these to the processor."""
 
 import re
 from pathlib import Path
@@ -66,3 +66,45 @@ def load_raft(model: str, weights: Path) -> Any:
         )
     raft.load_state_dict(renamed)
     return raft
+
+
+def _convolve_in_bfloat16(raft: Any) -> None:
+    """Let the convolutions of ``raft`` compute in bfloat16.
+
+    What is between them stays in float32: places and correlations need more bits, and so does the state that is carried from
+    one iteration to the next if a face hardly moves.
+    """
+    import torch
+
+    for module in raft.modules():
+        if isinstance(module, torch.nn.Conv2d):
+            _in_bfloat16(module)
+
+
+def _streamline(raft: Any, bfloat16: bool) -> None:
+    """Make ``raft`` compute the same in less time: with channels last throughout, and with its batch norms folded away.
+
+    With ``bfloat16``, each encoder stays in that format from end to end; the rest is as in :func:`_convolve_in_bfloat16`.
+    """
+    import torch
+    from torch import nn
+
+    for block in [module for module in raft.modules() if isinstance(module, nn.Sequential) and len(module) > 1]:
+        norm = block[1]
+        if isinstance(norm, nn.BatchNorm2d):
+            block[0], block[1] = nn.utils.fuse_conv_bn_eval(block[0], norm), nn.Identity()
+        elif isinstance(norm, nn.InstanceNorm2d):  # it would copy its input to channels first
+            block[1] = nn.GroupNorm(norm.num_features, norm.num_features, norm.eps, affine=False)
+    raft.to(memory_format=torch.channels_last)
+    for name, part in raft.named_children() if bfloat16 else ():
+        if name.endswith("_encoder"):
+            _in_bfloat16(part)
+        else:
+            _convolve_in_bfloat16(part)
+
+
+def _in_bfloat16(module: Any) -> None:
+    """Let ``module`` compute in bfloat16, but take and return float32."""
+    module.bfloat16()
+    module.register_forward_pre_hook(lambda _module, given: (given[0].bfloat16(),))
+    module.register_forward_hook(lambda _module, _given, result: result.float())

@@ -20,7 +20,7 @@ from faceloom.curation.steps.drafts import Draft
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field, encode_field
-from faceloom.shards.video import decode_video
+from faceloom.shards.video import _decode_some, decode_video
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -66,9 +66,10 @@ def finish(
     fields = dict(draft.fields)
     clip_id, n_valid = meta["clip_id"], meta["n_valid"]
 
+    frames: np.ndarray | Mapping[int, np.ndarray] | None = None
     with clock.step("flow"):
-        frames = decode_video(fields["video.mp4"])
         if tools.estimator is not None:
+            frames = decode_video(fields["video.mp4"])
             flow, meta["flow"], measured = sample_flow(frames, meta, tools.estimator)
             fields |= flow
             statistics |= measured
@@ -78,6 +79,8 @@ def finish(
         found = np.array(meta["found"])[:n_valid]
         meta["face_frame"] = choose_frame(clip_id, "face", found, yaw)
         meta["reference_frame"] = choose_frame(clip_id, "reference", found, yaw)
+        if frames is None:
+            frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
         face = sample_face(frames, meta, decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))
         if tools.encoder is not None:
             fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
@@ -104,13 +107,16 @@ def sample_flow(
         "model": config.model,
         "scale": config.scale,
         "iterations": config.iterations,
+        **({} if config.every == 1 else {"every": config.every}),
         "p995": result.p995,
         **({} if estimator.dtype == "fp32" else {"dtype": estimator.dtype}),
     }
     return fields, entry, {"flow_mean_px": float(result.pairs[: n_valid - 1, 0].mean()), "flow_p995_px": result.p995}
 
 
-def sample_face(frames: np.ndarray, meta: Mapping[str, Any], landmarks: np.ndarray) -> np.ndarray:
+def sample_face(
+    frames: np.ndarray | Mapping[int, np.ndarray], meta: Mapping[str, Any], landmarks: np.ndarray
+) -> np.ndarray:
     """The aligned face uint8 [512, 512, 3] RGB in the sample's ``face_frame``. ``landmarks`` are uint16 [49, 478, 3]."""
     points_px = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
     return align_face(frames[meta["face_frame"]], points_px[meta["face_frame"]])

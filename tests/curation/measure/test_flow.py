@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.curation.measure import flow
+from faceloom.curation.measure._pair_flow import pair_flows
 from faceloom.curation.measure.flow import FlowConfig, FlowEstimator
 from faceloom.errors import UserError
 from tests import fetched
@@ -84,9 +85,46 @@ def test_the_own_forward_pass_equals_torchvisions(model):
     np.testing.assert_allclose(found, expected.permute(0, 2, 3, 1).numpy(), atol=1e-4)
 
 
-def test_the_same_frames_give_the_same_bits():
-    frames = moving([(0, 0), (2, 1), (4, 1)], 128, 160)
-    runs = [np.stack(list(estimator(iterations=4).pairs(frames))).tobytes() for _ in range(2)]
+@pytest.mark.parametrize("every", [2, 3, 4])
+def test_raft_on_some_frames_gives_each_pair_its_own_motion_also_where_that_turns(every):
+    shifts = [(0, 0), (2, 0), (6, 2), (2, 0), (4, 0), (6, 0), (6, 0), (6, 3)]
+    found = np.stack(list(estimator(iterations=6, every=every).pairs(moving(shifts, 125, 150))))
+    assert found.shape == (7, 125, 150, 2)
+    np.testing.assert_allclose(np.median(found[:, 24:-24, 24:-24], axis=(1, 2)), np.diff(shifts, axis=0), atol=0.3)
+
+
+def test_raft_sees_every_second_frame_and_no_step_spans_two_latent_frames(monkeypatch):
+    subject, seen = estimator(every=2), []
+
+    def of_raft(frames):
+        seen.extend(frames[:, 0, 0, 0].tolist())
+        return np.zeros((len(frames) - 1, *frames.shape[1:3], 2), np.float32)
+
+    monkeypatch.setattr(subject, "_of_raft", of_raft)
+    assert len(list(subject.pairs(np.arange(9, dtype=np.uint8).repeat(12 * 8 * 3).reshape(9, 12, 8, 3)))) == 8
+    assert seen == [0, 1, 3, 5, 7, 8]
+
+
+def test_the_refinement_goes_towards_fine_motion_that_raft_has_missed():
+    image = cv2.cvtColor(texture(128, 160), cv2.COLOR_RGB2GRAY)
+    greys = [cv2.warpAffine(image, np.array([[1, 0, 0.25 * at], [0, 1, 0]]), (160, 128)) for at in range(3)]
+    for field in pair_flows(np.zeros((128, 160, 2), np.float32), greys):
+        assert 0.05 < np.median(field[16:-16, 16:-16, 0]) < 0.3
+
+
+@pytest.mark.parametrize(("dtype", "px"), [("fp32", 1e-3), ("bf16", 0.1)])
+@pytest.mark.parametrize("model", ["raft-small", "raft-large"])
+def test_the_streamlined_network_computes_the_same(model, dtype, px):
+    frames = moving([(0, 0), (2, 1)], 128, 160)
+    (found,) = estimator(model, iterations=3, every=2, dtype=dtype)._of_raft(frames)
+    (expected,) = estimator(model, iterations=3).pairs(frames)
+    assert np.abs(found - expected).mean() < px
+
+
+@pytest.mark.parametrize("every", [1, 2])
+def test_the_same_frames_give_the_same_bits(every):
+    frames = moving([(0, 0), (2, 1), (4, 1), (4, 2)], 128, 160)
+    runs = [np.stack(list(estimator(iterations=4, every=every).pairs(frames))).tobytes() for _ in range(2)]
     assert runs[0] == runs[1]
 
 
