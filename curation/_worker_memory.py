@@ -1,6 +1,7 @@
 """The memory to allow for a worker when pools are sized. docs/building.md has the measurements."""
 
 from faceloom.curation.config import CurationConfig, FacePoolConfig, own_measures
+from faceloom.curation.footage.video import KEPT_MIB
 
 # A worker in GiB, and what each network adds. That of CUDA is a guess.
 _WORKER, _TORCH, _RAFT, _SIGLIP, _CUDA = 1.0, 0.5, 0.5, 2.0, 1.0
@@ -11,16 +12,17 @@ def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     face_torch = config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet
     raft, siglip = config.flow.model != "none", config.face.encoder == "siglip"
     networks = _TORCH * (raft or siglip) + _RAFT * raft + _SIGLIP * siglip + _CUDA * on_gpus
-    measures = _measures_gib(config) + _CUDA * bool(config.run.face.gpus)
+    measures = _added_gib(config) + _CUDA * bool(config.run.face.gpus)
     return _WORKER + _TORCH * face_torch + measures, _WORKER / 2 + networks
 
 
 def face_pool(config: CurationConfig) -> FacePoolConfig:
-    """``run.face``, with room for the added measures in those memory limits that the user has not set."""
-    pool, mib = config.run.face, round(_measures_gib(config) * 1024)
+    """``run.face``, with room for added measures and frames in those memory limits that the user has not set."""
+    pool, mib = config.run.face, round(_added_gib(config) * 1024)
     names = {"memory_mib", "recycle_mib"} - pool.model_fields_set
     return pool.model_copy(update={name: getattr(pool, name) + mib for name in names})
 
 
-def _measures_gib(config: CurationConfig) -> float:
-    return sum(own.memory_gib for own in own_measures(config))
+def _added_gib(config: CurationConfig) -> float:
+    frames = max(0, config.run.face.kept_mib - KEPT_MIB) / 1024
+    return frames + sum(own.memory_gib for own in own_measures(config))

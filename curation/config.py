@@ -9,7 +9,7 @@ from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
 from faceloom.config import Section, leaves, load, values
 from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.curation.footage.video import VideoConfig
+from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
 from faceloom.curation.measure._code import READY
 from faceloom.curation.measure._framing import ExportConfig
 from faceloom.curation.measure._own import Declaration, Own, configured, name_of
@@ -71,6 +71,9 @@ class FacePoolConfig(ClipPoolConfig):
     pixels."""
     memory_mib: int = Field(6144, gt=0)
     recycle_mib: int = Field(3072, gt=0)
+    kept_mib: int = Field(KEPT_MIB, ge=0)
+    """Memory, in MiB, for decoded frames. A clip that does not fit is decoded again for each step. A minute takes 950 MiB at
+    720p and 2140 MiB at 1080p."""
 
 
 class FlowPoolConfig(ClipPoolConfig):

@@ -1,13 +1,13 @@
 """Finds faces in part of a frame: 478 points and 52 blendshapes per face, placed in the whole frame."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
 import cv2
 import numpy as np
 
-from faceloom.landmarks.face_networks import FaceDetector, FaceMesh
+from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.mediapipe_graph import FaceGraph
 from faceloom.landmarks.record import from_region
 from faceloom.weights.node_models import bring_to_node
@@ -21,6 +21,9 @@ TILES, TILE_OVERLAP = 3, 0.34
 _FOLLOW_SCALE = 2.0  # leaves BlazeFace the margin it was trained with
 _MOST = 2  # faces per region
 _MAX_OVERLAP = 0.5  # between the boxes of two faces, as in MediaPipe's landmarker
+# How far the sides of a face's box may have moved since it was detected, as shares of its size: in the frame before, and in
+# this one. The detector's own box wanders by about 0.02 on a still face.
+_DRIFT_BEFORE, _DRIFT = 0.06, 0.1
 
 
 @dataclass(frozen=True)
@@ -82,11 +85,26 @@ class Box:
         """
         side = scale * max(self.width, self.height)
         cx, cy = self.centre
-        x0, y0 = (int(np.clip(round(c - side / 2), 0, limit - 1)) for c, limit in ((cx, width), (cy, height)))
+        x0, y0 = (min(max(round(c - side / 2), 0), limit - 1) for c, limit in ((cx, width), (cy, height)))
         x1, y1 = (
-            int(np.clip(round(c + side / 2), low + 1, limit)) for c, low, limit in ((cx, x0, width), (cy, y0, height))
+            min(max(round(c + side / 2), low + 1), limit) for c, low, limit in ((cx, x0, width), (cy, y0, height))
         )
         return x0, y0, x1 - x0, y1 - y0
+
+
+@dataclass(frozen=True)
+class _Sighting:
+    """A ``detection`` in ``region`` of a frame, and the ``box`` of the landmarks that were fitted to it."""
+
+    region: Region
+    detection: Detection
+    box: Box
+
+    def drift(self, box: Box) -> float:
+        """The largest move of a side from the sighting to ``box``, as a share of the face's size."""
+        was = self.box
+        moves = box.x0 - was.x0, box.y0 - was.y0, box.x1 - was.x1, box.y1 - was.y1
+        return max(map(abs, moves)) / max(was.width, was.height)
 
 
 @dataclass(frozen=True)
@@ -101,6 +119,7 @@ class Face:
     box: Box
     score: float
     enlarged: bool = False
+    _sighting: _Sighting | None = field(default=None, compare=False, repr=False)
 
 
 class Landmarker:
@@ -130,23 +149,40 @@ class Landmarker:
             scale = min_px / max(w, h)
             crop = cv2.resize(crop, (round(w * scale), round(h * scale)), interpolation=cv2.INTER_CUBIC)
         faces = []
-        for points, blendshapes in self._fit(crop):
-            placed = from_region(points, region, frame.shape[1], frame.shape[0])
-            box = landmark_box(placed, frame.shape[1], frame.shape[0])
-            faces.append(Face(placed, blendshapes, box, 1.0, enlarged))
+        for (points, blendshapes), detection in self._fit(crop):
+            placed, box = _in_frame(points, region, frame)
+            sighting = None if enlarged or detection is None else _Sighting(region, detection, box)
+            faces.append(Face(placed, blendshapes, box, 1.0, enlarged, sighting))
         return faces
 
-    def _fit(self, picture: np.ndarray) -> list[tuple[np.ndarray, np.ndarray]]:
+    def _fit(self, picture: np.ndarray) -> list[tuple[tuple[np.ndarray, np.ndarray], Detection | None]]:
         if isinstance(self._mesh, FaceGraph):
-            return self._mesh.fit(picture)
+            return [(fitted, None) for fitted in self._mesh.fit(picture)]
         detections = self.detector.detect(picture, _MAX_OVERLAP)[:_MOST]
-        return [fitted for detection in detections if (fitted := self._mesh.fit(picture, detection)) is not None]
+        return [(fitted, each) for each in detections if (fitted := self._mesh.fit(picture, each)) is not None]
+
+    def _in_place(self, frame: np.ndarray, before: Face) -> Face | None:
+        """The face ``before`` in the next ``frame``, without the detector; None if it has left the place of its detection."""
+        seen = before._sighting
+        if seen is None or isinstance(self._mesh, FaceGraph) or seen.drift(before.box) > _DRIFT_BEFORE:
+            return None
+        x, y, w, h = seen.region
+        if (fitted := self._mesh.fit(frame[y : y + h, x : x + w], seen.detection)) is None:
+            return None
+        points, box = _in_frame(fitted[0], seen.region, frame)
+        return Face(points, fitted[1], box, 1.0, False, seen) if seen.drift(box) <= _DRIFT else None
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
         """The face of ``frame`` (uint8 RGB ``[H, W, 3]``) that continues ``expected``, or None."""
         faces = self.faces(frame, expected.square(_FOLLOW_SCALE, frame.shape[1], frame.shape[0]))
         fitting = [face for face in faces if face.box.continues(expected)]
         return max(fitting, key=lambda face: face.box.iou(expected), default=None)
+
+
+def _in_frame(points: np.ndarray, region: Region, frame: np.ndarray) -> tuple[np.ndarray, Box]:
+    """Landmarks of ``region``, normalised to the whole ``frame``, and their box."""
+    placed = from_region(points, region, frame.shape[1], frame.shape[0])
+    return placed, landmark_box(placed, frame.shape[1], frame.shape[0])
 
 
 def landmarker_file(wanted_by: str) -> Path:

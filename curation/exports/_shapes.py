@@ -27,7 +27,7 @@ def crops_of(target: Target, size: str | None, framing: str | None, known: Expor
     if size is None and known.sizes:
         with suppress(UserError):  # they are another model's
             sizes = target.sizes_of(spelled(known.sizes))
-    return ExportConfig.model_validate({"sizes": sizes, "framing": framing or known.framing})
+    return ExportConfig.model_validate({"sizes": sizes, "framing": framing or known.framing, "video": known.video})
 
 
 def window_seconds(config: CurationConfig) -> float:

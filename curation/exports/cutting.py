@@ -4,7 +4,7 @@ import json
 import wave
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal, cast
@@ -41,7 +41,7 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 from faceloom.weights.node_models import bring_to_node
 
-_COMPRESSION = SampleVideoConfig()
+_USUAL = SampleVideoConfig()
 _MOVED_S = 0.001
 _REFERENCE_META = "reference.json"
 """In the entries of a clip: the ``meta.json`` of the sample that its ``reference.jpg`` is from."""
@@ -120,6 +120,7 @@ class ClipCutter:
         self._written = self._target.written(frames)
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
         self._shapes = shapes
+        self._compression = _USUAL if shapes is None else shapes.wanted.video
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
         self._poses = Poses() if _has_skeleton(target) else None
@@ -162,6 +163,11 @@ class ClipCutter:
     def _path(self, part: Part, kept: KeptClip) -> Path:
         return self._out / self._target.file(part, kept.clip_id)
 
+    def _video(
+        self, part: Part, kept: KeptClip, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
+    ) -> AbstractContextManager[Mp4Writer]:
+        return _video(self._path(part, kept), self._target.fps, self._compression, sound, rate)
+
     def _bytes(self, kept: KeptClip, field: str) -> bytes:
         return read_field(tar_path(self._root, kept.part), kept.entries[field])
 
@@ -199,12 +205,12 @@ class ClipCutter:
             boxes, whole = face_boxes(*known), _mesh_boxes(*known)
         with ExitStack() as stack:
             rate = AUDIO_RATE if target.track is None else target.track[0]
-            video = stack.enter_context(_video(self._path("video", kept), target.fps, track, rate))
-            face = stack.enter_context(_video(self._path("face", kept), target.fps)) if "face" in target.parts else None
+            video = stack.enter_context(self._video("video", kept, track, rate))
+            face = stack.enter_context(self._video("face", kept)) if "face" in target.parts else None
             faces = Counter(self._begun_later(take, target.delay))
             for number, frame in enumerate(FrameReader(take.probed).frames(take.shown)):
                 if number < self._written:
-                    video.add(render_window(frame, take.crop))
+                    video.add(render_window(frame, take.crop, self._compression.quick))
                 if body is not None:
                     body.add(frame, whole[number])
                 if face is not None:
@@ -223,7 +229,7 @@ class ClipCutter:
         if "points" in self._target.parts:
             write_atomic(self._path("points", take.kept), points_file(points))
         if "pose" in self._target.parts:
-            with _video(self._path("pose", take.kept), self._target.fps) as video:
+            with self._video("pose", take.kept) as video:
                 for each in points:
                     video.add(draw(each, crop.size))
 
@@ -244,9 +250,9 @@ class ClipCutter:
         if window is None:
             raise UnfitError("the other video of its pair shows no face then")
         frames = same_moments(other, probed, shown[: self._written], self._target.fps)
-        with _video(self._path("driver", kept), self._target.fps) as video:
+        with self._video("driver", kept) as video:
             for frame in FrameReader(other).frames(frames):
-                video.add(render_window(frame, window))
+                video.add(render_window(frame, window, self._compression.quick))
 
     def _sound(self, take: _Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
         """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
@@ -346,20 +352,20 @@ def models_of(target: Target, shapes: Shapes | None) -> dict[str, str]:
 
 @contextmanager
 def _video(
-    path: Path, fps: int, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
+    path: Path, fps: int, how: SampleVideoConfig, sound: NDArray[np.float32] | None = None, rate: int = AUDIO_RATE
 ) -> Iterator[Mp4Writer]:
     """A video that is at ``path`` once it is complete, with ``sound[channels, N]`` at ``rate``."""
     blocks = iter(() if sound is None else (sound,))
     with (
         replacement(path) as stream,
-        Mp4Writer(stream, fps, blocks, crf=_COMPRESSION.crf, preset=_COMPRESSION.preset, sound_rate=rate) as writer,
+        Mp4Writer(stream, fps, blocks, crf=how.crf, preset=how.preset, sound_rate=rate, quick=how.quick) as writer,
     ):
         yield writer
 
 
 def write_black(out: Path, fps: int, frames: int) -> None:
     """Write the black video that stands for body poses in exports that a released version began, 480×720."""
-    with _video(out / BLACK, fps) as video:
+    with _video(out / BLACK, fps, _USUAL) as video:
         for _ in range(frames):
             video.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
 

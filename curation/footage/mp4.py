@@ -9,6 +9,7 @@ from typing import BinaryIO
 
 import av
 import numpy as np
+from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.footage.containers import open_footage, packets_of
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -55,7 +56,8 @@ class Mp4Writer:
     ``target`` is a path or a seekable stream. ``crf`` and ``preset`` are x264's. ``sound`` yields blocks float32
     ``[1 or 2, n]`` at ``sound_rate`` that begin with the first frame. They are taken as frames are added, and the rest at the
     end. Without a block, there is no audio track. The encoder has one thread and writes no version strings. With
-    ``faststart``, which needs a path, a player can begin before it has the whole file.
+    ``faststart``, which needs a path, a player can begin before it has the whole file. ``quick`` selects FFmpeg's fast AAC
+    coder.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class Mp4Writer:
         preset: str,
         faststart: bool = False,
         sound_rate: int = AUDIO_RATE,
+        quick: bool = False,
     ) -> None:
         self._rate = Fraction(fps).limit_denominator(1001)
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
@@ -80,6 +83,7 @@ class Mp4Writer:
         self._video.codec_context.color_primaries = _BT601
         self._video.codec_context.color_trc = _BT601
         self._video.codec_context.flags |= av.codec.context.Flags.bitexact
+        self._converter = VideoReformatter()  # the encoder's own starts a thread for each core
         self._frames = 0
         self._sound, self._sound_rate = sound, sound_rate
         self._pending = next(sound, np.zeros((0, 0), np.float32))
@@ -88,6 +92,7 @@ class Mp4Writer:
         if len(self._pending):
             layout = "mono" if len(self._pending) == 1 else "stereo"
             self._audio = self._container.add_stream("aac", rate=sound_rate, layout=layout)
+            self._audio.options = {"aac_coder": "fast"} if quick else {}
             self._audio.codec_context.flags |= av.codec.context.Flags.bitexact
 
     def add(self, pixels: np.ndarray) -> None:
@@ -95,6 +100,7 @@ class Mp4Writer:
         if not self._frames:
             self._video.height, self._video.width = pixels.shape[:2]
         frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")
+        frame = self._converter.reformat(frame, format="yuv420p", threads=1)
         frame.pts, frame.time_base = self._frames, 1 / self._rate
         self._container.mux(self._video.encode(frame))
         self._frames += 1

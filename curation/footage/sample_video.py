@@ -27,6 +27,8 @@ class SampleVideoConfig(Section):
         "ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow", "placebo"
     ] = "medium"
     """Preset of x264. Slower presets give smaller files."""
+    quick: bool = Field(False, exclude_if=lambda quick: not quick)
+    """Whether frames are shrunk and audio is encoded in a quicker way, which is as good but gives other bytes."""
 
 
 def encode_sample(
@@ -39,7 +41,7 @@ def encode_sample(
     """
     buffer = io.BytesIO()
     blocks = iter(() if sound is None else (sound,))
-    with Mp4Writer(buffer, fps, blocks, crf=config.crf, preset=config.preset) as writer:
+    with Mp4Writer(buffer, fps, blocks, crf=config.crf, preset=config.preset, quick=config.quick) as writer:
         for frame in frames:
             writer.add(frame)
     return buffer.getvalue()

@@ -8,6 +8,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.measure.crop import CropWindow, _inside, _sides_of, head_boxes
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -33,6 +34,8 @@ class ExportConfig(Section):
     """``close``: a close-up. ``upper``: the upper body. ``wide``: as wide as the source and the size of the face allow."""
     seconds: float = Field(0.0, ge=0, le=10)
     """Duration of an exported clip. If words are transcribed, windows are moved so that it begins and ends in a pause."""
+    video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
+    """How the videos of these sizes are compressed."""
 
 
 @dataclass(frozen=True)

@@ -168,11 +168,11 @@ def choose_window_without(
     return first
 
 
-def render_window(frame: np.ndarray, window: CropWindow) -> np.ndarray:
+def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) -> np.ndarray:
     """Cut the crop ``window`` out of ``frame`` (uint8 RGB ``[H, W, 3]``) and resize it to its size.
 
     Shrinking averages areas, and enlarging is bicubic. Mode ``release`` uses Pillow's bicubic filter, like the published
-    code.
+    code. With ``quick``, shrinking is bicubic to twice the size and then averages 2 × 2 px, which is also a little sharper.
     """
     x0, x1 = window.shown
     inside = frame[window.y : window.y + window.h, x0:x1]
@@ -181,6 +181,11 @@ def render_window(frame: np.ndarray, window: CropWindow) -> np.ndarray:
         inside = cv2.copyMakeBorder(inside, 0, 0, left, right, cv2.BORDER_CONSTANT, value=(0, 0, 0))
     if window.mode == "release":
         return np.asarray(Image.fromarray(inside).resize(window.size))
+    if quick and window.h > window.size[1]:
+        # Bicubic reads 4 × 4 px, so it must not shrink by more than two.
+        while len(inside) > 4 * window.size[1]:
+            inside = cv2.resize(inside, (inside.shape[1] // 2, len(inside) // 2), interpolation=cv2.INTER_LINEAR)
+        inside = cv2.resize(inside, (2 * window.size[0], 2 * window.size[1]), interpolation=cv2.INTER_CUBIC)
     method = cv2.INTER_AREA if window.h > window.size[1] else cv2.INTER_CUBIC
     return np.asarray(cv2.resize(inside, window.size, interpolation=method))
 

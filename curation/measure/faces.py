@@ -65,6 +65,9 @@ class CensusConfig(Section):
     """Size of the crop in which a candidate is verified, as a multiple of its box."""
     verify_min_px: int = Field(256, ge=1)
     """Minimum size of the crop in which a candidate is verified, in px. Smaller crops are enlarged."""
+    rest: bool = Field(False, exclude_if=lambda rest: not rest)
+    """Whether the detector rests between census frames while a followed face stays in place. The landmarks are still fitted
+    in every frame."""
 
     @model_validator(mode="before")
     @classmethod
@@ -160,6 +163,10 @@ class FaceFinder:
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
         """The face in ``frame`` that continues ``expected``, or None."""
         return self._landmarker.follow(frame, expected)
+
+    def _in_place(self, frame: np.ndarray, before: Face) -> Face | None:
+        """The face ``before`` in the next ``frame``, without the detector; None if it has moved too far for that."""
+        return self._landmarker._in_place(frame, before)
 
     def _same_in_mirror_image(self, frame: np.ndarray, face: Face) -> bool:
         """Whether the mirror image of the picture around ``face`` has the mirror image of its landmarks."""

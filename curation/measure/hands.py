@@ -37,6 +37,9 @@ class Hands(Measure):
     skin colours do not show. Only windows that pass every other rule are searched."""
     max_hand_share: float = Field(0.2, ge=0, le=1, exclude_if=lambda share: share == 0.2)
     """Largest share of these frames that may show a hand in front of the face."""
+    skim: bool = Field(False, exclude_if=lambda skim: not skim)
+    """Whether every second of these frames is searched first, and the others only if that finds a hand. A hand that stays
+    for less than a second may then be missed."""
 
     name = "hands"
     statistics = {"hand_share": ("share", "share of looks, two a second, that show a hand before the face")}
@@ -46,7 +49,10 @@ class Hands(Measure):
         ),
     )
     models = HAND_FILES
-    _effects = {"hands": ("decides whether hands in front of the face are searched for", ("hand_share",))}
+    _effects = {
+        "hands": ("decides whether hands in front of the face are searched for", ("hand_share",)),
+        "skim": ("decides in which frames hands are searched for", ("hand_share",)),
+    }
 
     @property
     def wanted_by(self) -> str | None:
@@ -61,7 +67,14 @@ class Hands(Measure):
         """Searches the source's frames, because a hand may reach beyond the crop."""
         assert isinstance(window, SourceWindow)
         looks = _looks(0, window.length, window.fps)
-        return {"hand_share": hand_share(window.source_frames(looks), window.record.points[looks], self.loaded)}
+
+        def hands(at: np.ndarray) -> int:
+            return _with_hand(window.source_frames(at), window.record.points[at], self.loaded)
+
+        if not self.skim or len(looks) < 2:
+            return {"hand_share": hands(looks) / len(looks)}
+        found = hands(looks[1::2])
+        return {"hand_share": (found and found + hands(looks[::2])) / len(looks)}
 
 
 def _looks(start: int, stop: int, fps: float) -> np.ndarray:
@@ -74,7 +87,11 @@ def hand_share(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFin
 
     ``points[T, 478, 3]`` are normalised to the frame.
     """
-    return float(np.mean([hand_before(frame, face, finder) for frame, face in zip(frames, points, strict=True)]))
+    return _with_hand(frames, points, finder) / len(points)
+
+
+def _with_hand(frames: Iterable[np.ndarray], points: np.ndarray, finder: HandFinder) -> int:
+    return sum(hand_before(frame, face, finder) for frame, face in zip(frames, points, strict=True))
 
 
 def hand_before(frame: np.ndarray, points: np.ndarray, finder: HandFinder) -> bool:

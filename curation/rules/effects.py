@@ -187,7 +187,13 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "windows"),
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
-    Effect(("export",), "measurement", "decides where windows and their crops are", stale=_measured_from("window")),
+    Effect(("export.video",), "sample", "decides how exported clips are compressed"),
+    Effect(
+        ("export.sizes", "export.framing", "export.seconds"),
+        "measurement",
+        "decides where windows and their crops are",
+        stale=_measured_from("window"),
+    ),
     Effect(("video.piece_s",), "sample", "decides which clips a long source becomes"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(

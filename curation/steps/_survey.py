@@ -27,7 +27,7 @@ from faceloom.curation.steps.candidates import Candidate, FollowedClip, Span, tr
 from faceloom.curation.steps.census import Census, census_statistics, census_times, clear_of_others
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.sampling import Sampling, probe_statistics, sample
-from faceloom.curation.steps.track import TRACK_BYTES, follow
+from faceloom.curation.steps.track import _reader_for, follow
 from faceloom.landmarks.landmarker import Region
 from faceloom.shards.signatures import Signature
 
@@ -78,7 +78,7 @@ def survey(
         sampling = sample(probed, span, config.video)
         known = probe_statistics(probed, clip, sampling)
         del known["repeated_share"]  # a recording of a screen may stall in one shot only
-        reader = FrameReader(probed, taken_mib=len(sampling.indices) * TRACK_BYTES / 2**20)
+        reader = _reader_for(probed, len(sampling.indices), config)
     whole = _Part(probed, sampling, known)
     if broken := first_failure(known, config):
         lanes.append(whole.lost((0, len(sampling.indices)), Loss(broken, {})))
@@ -95,7 +95,7 @@ def survey(
             lanes.append(whole.lost((start, stop), Loss(broken, repeats)))
             continue
         # If the whole clip is too large to be kept in memory, a shot may still fit.
-        own = reader if reader._kept or len(shots) == 1 else FrameReader(probed, reader._taken_mib)
+        own = reader if reader._kept or len(shots) == 1 else _reader_for(probed, len(sampling.indices), config)
         lanes += _lanes(clip, replace(whole, statistics=known | repeats), (start, stop), own, tools, config, clock)
     return reader
 

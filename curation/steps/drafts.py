@@ -39,18 +39,23 @@ class Draft:
 
 
 def shown_frames(
-    source: Iterable[np.ndarray], record: LandmarkRecord, at: np.ndarray, crop: CropWindow, smirk: "SmirkEncoder | None"
+    source: Iterable[np.ndarray],
+    record: LandmarkRecord,
+    at: np.ndarray,
+    crop: CropWindow,
+    smirk: "SmirkEncoder | None",
+    quick: bool = False,
 ) -> tuple[np.ndarray, LandmarkRecord]:
     """The frames of the sample, and its record with SMIRK's part, from a single pass over the ``source`` frames.
 
     ``record`` is that of the window. ``at`` says which frames of the window ``source`` shows: all, then the last one again as
-    padding. SMIRK does not see the padding.
+    padding. SMIRK does not see the padding. ``quick`` is the setting ``sample_video.quick``.
     """
     rendered: list[np.ndarray] = []
 
     def rendering() -> Iterator[np.ndarray]:
         for frame in source:
-            rendered.append(render_window(frame, crop))
+            rendered.append(render_window(frame, crop, quick))
             yield frame
 
     frames = rendering()

@@ -42,7 +42,7 @@ from faceloom.curation.steps.census import Census, census_statistics, census_tim
 from faceloom.curation.steps.clock import StepClock
 from faceloom.curation.steps.drafts import Draft, _sample_crop, _sample_part, draft_of, shown_frames
 from faceloom.curation.steps.sampling import Sampling, _of_one_size, probe_statistics, sample
-from faceloom.curation.steps.track import TRACK_BYTES, follow
+from faceloom.curation.steps.track import _reader_for, follow
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.shards.signatures import Signature
@@ -224,7 +224,7 @@ def _examine(
         return
 
     with clock.step("census"):
-        reader = FrameReader(probed, taken_mib=len(sampling.indices) * TRACK_BYTES / 2**20)
+        reader = _reader_for(probed, len(sampling.indices), config)
         times_s = census_times(sampling.times_s, sampling.fps, config)
         frames = reader.frames(np.searchsorted(probed.pts_s, times_s), keep=sampling.indices)
         census = take_census(frames, times_s, tools.finder, tools.canonical, config)
@@ -338,7 +338,9 @@ def make_draft(
     with clock.step("crop"):
         shown = pad_to_window(np.arange(window.start, window.stop))
         source = passed.reader.frames(sampling.indices[shown])
-        frames, record = shown_frames(source, window.record, shown - window.start, _sample_crop(window), tools.smirk)
+        frames, record = shown_frames(
+            source, window.record, shown - window.start, _sample_crop(window), tools.smirk, config.sample_video.quick
+        )
     with clock.step("encode"):
         draft = draft_of(clip, passed.probed, sampling, window, shown, frames, record, config)
     if passed.reader.transparent:

@@ -7,6 +7,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import KEPT_MIB, FrameReader, Probe
 from faceloom.curation.measure.character import Cast
 from faceloom.curation.measure.continuity import VIEW_SHAPE, at_breaks, leaping, movements, view
 from faceloom.curation.measure.faces import FaceFinder
@@ -57,6 +58,11 @@ class Track:
     leap_marks: list[float]
 
 
+def _reader_for(probed: Probe, frames: int, config: CurationConfig) -> FrameReader:
+    """A reader that may keep frames in what a track of so many ``frames`` leaves of ``run.face.kept_mib``."""
+    return FrameReader(probed, taken_mib=frames * TRACK_BYTES / 2**20 + KEPT_MIB - config.run.face.kept_mib)
+
+
 def follow(
     frames: Iterable[np.ndarray],
     times_s: np.ndarray,
@@ -95,6 +101,7 @@ def follow(
     every = max(1, round(fps / _RECOGNITIONS_S))
     cuts, dissolves = CutFinder(fps, config.shots), DissolveFinder(config.shots)
     previous: Box | None = None
+    face: Face | None = None
     grey: np.ndarray | None = None
     for i, frame in enumerate(frames):
         small = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
@@ -105,7 +112,7 @@ def follow(
         if not one_shot:
             cuts.add(small)
             dissolves.add(grey)
-        face, kept = _search(frame, float(times_s[i]), previous, cast, finder)
+        face, kept = _search(frame, float(times_s[i]), previous, face if config.census.rest else None, cast, finder)
         starts[i] = face is not None and previous is not None and not kept
         if face is not None:
             points[i], blendshapes[i] = face.points, face.blendshapes
@@ -153,14 +160,14 @@ def follow(
 
 
 def _search(
-    frame: np.ndarray, time_s: float, previous: Box | None, cast: Cast, finder: FaceFinder
+    frame: np.ndarray, time_s: float, previous: Box | None, before: Face | None, cast: Cast, finder: FaceFinder
 ) -> tuple[Face | None, bool]:
-    """The face, and whether it continues the previous one."""
+    """The face, and whether it continues the ``previous`` one. With the face ``before``, the detector may rest."""
     known = cast.at(time_s)  # a census frame need not be searched again
     if known is not None and not known.enlarged and (previous is None or known.box.continues(previous)):
         return known, previous is not None
     if previous is not None:
-        face = finder.follow(frame, previous)
+        face = (before and finder._in_place(frame, before)) or finder.follow(frame, previous)
         if face is not None:
             return face, True
     expected = cast.expected(time_s)

@@ -384,3 +384,15 @@ def test_outside_share_agrees_with_counting_points(scene: tuple[np.ndarray, int,
 def test_limits_that_make_no_sense_are_refused(bad: dict[str, float]) -> None:
     with pytest.raises(ValidationError):
         CropConfig.model_validate(bad)
+
+
+@pytest.mark.parametrize("lines", [500, 720, 1080, 2160])
+def test_quick_shrinking_is_as_close_to_lanczos_as_averaging_and_keeps_fine_patterns_out(lines):
+    width = lines * 3 // 2
+    noise = np.random.default_rng(0).integers(0, 256, (lines, width, 3), np.uint8)
+    window = CropWindow(0, 0, width, lines, "wide", (0, width))
+    for frame in (noise, cv2.GaussianBlur(noise, (0, 0), lines / 480)):
+        ideal = np.asarray(Image.fromarray(frame).resize((720, 480), Image.Resampling.LANCZOS))
+        quick, usual = (cv2.PSNR(render_window(frame, window, each), ideal) for each in (True, False))
+        assert quick != usual
+        assert quick > usual - 3

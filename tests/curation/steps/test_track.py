@@ -20,12 +20,15 @@ def canonical(task_file: Path) -> CanonicalFace:
     return read_geometry(task_file)
 
 
-def followed(frames: np.ndarray, finder: FaceFinder, canonical: CanonicalFace, one_shot: bool = False) -> Track:
+def followed(
+    frames: np.ndarray, finder: FaceFinder, canonical: CanonicalFace, one_shot: bool = False, rest: bool = False
+) -> Track:
     """Cast every sixth frame, landmarks in all, as if the frames were shown at 12 fps."""
     times = 3.0 + np.arange(len(frames)) / 12
     census = find_cast(times[::6], [finder.census(frame) for frame in frames[::6]])
     height, width = frames.shape[1:3]
-    return follow(iter(frames), times, 12.0, census, finder, canonical, (width, height), CurationConfig(), one_shot)
+    config = CurationConfig.model_validate({"census": {"rest": rest}})
+    return follow(iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot)
 
 
 def test_one_man_is_one_track(man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace) -> None:
@@ -43,6 +46,25 @@ def test_one_man_is_one_track(man: np.ndarray, finder: FaceFinder, canonical: Ca
     for frame, points in zip(man[:60:10], record.points[::5], strict=True):
         (face,) = finder.census(frame)
         assert np.abs(face.points - points)[:, :2].max() * 176 < 4
+
+
+def test_a_resting_detector_runs_less_often_and_gives_nearly_the_same_landmarks(man, finder, canonical, monkeypatch):
+    """From frame 20 on, he is a third of his face further to the right."""
+    frames = np.concatenate([man[:20], np.roll(man[20:30], 18, axis=2)])
+    searches, search = [], finder.follow
+    monkeypatch.setattr(finder, "follow", lambda *given: searches.append(1) or search(*given))
+    resting, rested = followed(frames, finder, canonical, rest=True), len(searches)
+    awake = followed(frames, finder, canonical)
+    assert 3 * rested < len(searches) - rested
+    assert resting.starts.tolist() == awake.starts.tolist()
+    apart_px = np.linalg.norm((resting.record.points - awake.record.points)[..., :2] * [176, 144], axis=-1)
+    assert apart_px.mean(axis=1).max() < 0.015 * 56
+
+
+def test_a_resting_detector_does_not_keep_a_face_that_has_gone(man, street, finder, canonical):
+    away = np.stack([cv2.resize(frame, (176, 144)) for frame in street[100:104]])
+    track = followed(np.concatenate([man[:8], away]), finder, canonical, rest=True)
+    assert track.record.found.tolist() == [True] * 8 + [False] * 4
 
 
 def test_a_cut_begins_a_new_stretch_and_no_window_crosses_it(
