@@ -23,6 +23,7 @@ def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *
     """What is computed, and where. ``begun`` says that an earlier run chose it."""
     flow = config.flow
     exact = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
+    exact += f", every {flow.every} frames" if exact and flow.every > 1 else ""
     yield (
         f"{'as before' if begun else 'chosen'}: landmarks: {config.landmarks.backend}; flow: {flow.model}{exact}; "
         f"face tokens: {config.face.encoder}"

@@ -7,7 +7,7 @@ from typing import Any
 
 from faceloom.config import load
 from faceloom.curation._worker_memory import worker_gib
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.measure._transcript import GPU_MODEL
 from faceloom.errors import UserError
 from faceloom.host import machine
@@ -18,6 +18,8 @@ _GPU_GIB = 8
 """GPU memory for each flow worker."""
 _MOST_ON_A_GPU = 4
 _HELD_MIB_PER_CPU = 128
+_MOST_KEPT_MIB = 2560
+"""A piece of 1080p fits."""
 _CPUS_PER_GPU_WORKER = 4
 """A GPU is shared only as far as this many CPUs are there for each of its workers, because face workers must feed them."""
 
@@ -59,11 +61,15 @@ def uses_gpus(config: CurationConfig, hardware: Hardware) -> bool:
 
 
 def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
-    """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``cpu``."""
+    """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``quick``.
+
+    Whoever chooses a scale or iterations gets RAFT on every frame, and the other setting from the config ``cpu``.
+    """
     if config.flow.model == "none" or uses_gpus(config, hardware):
         return {}
-    cheap = load(CurationConfig, "cpu").flow
-    return {"flow": {"scale": cheap.scale, "iterations": cheap.iterations}}
+    chosen = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
+    cheap = other_than_default(load(CurationConfig, "cpu" if chosen else "quick"))["flow"]
+    return {"flow": {key: value for key, value in cheap.items() if key != "device"}}
 
 
 def transcript_settings(config: CurationConfig) -> dict[str, Any]:
@@ -88,12 +94,13 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     flow = _cpus(flow_gib, with_gpus if on_gpus else hardware.nodes, 0.5 if shared else 1.0 if on_gpus else 0.25)
     # However small the machine is, one worker of each pool may try.
     shrink = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face + flow))
-    pools = {
+    pools: dict[str, dict[str, float]] = {
         name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * shrink * 16) / 16}
         for name, cpus in (("face", face), ("flow", flow))
     }
     # Each worker's samples wait for the other pieces of their block.
     held = {"held_mib": max(config.run.held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
+    pools["face"] |= _kept_frames(config, hardware, face * shrink, face_gib)
     if not on_gpus:
         return {"run": pools | held}
     if hardware.gpus and (fault := cuda_fault(hardware.gpus[0].driver)):
@@ -117,6 +124,15 @@ def _cpus(gib: float, nodes: Sequence[Mapping[str, float]], least: float) -> flo
     """The CPUs that come with ``gib`` of memory on the node where it is scarcest, in 16ths, which Ray counts exactly."""
     shares = [node["CPU"] * gib * 2**30 / node["memory"] for node in nodes if node.get("memory")]
     return math.ceil(max([least, *shares]) * 16) / 16
+
+
+def _kept_frames(config: CurationConfig, hardware: Hardware, cpus: float, gib: float) -> dict[str, float]:
+    """Lets a face worker keep frames in the memory that comes with its ``cpus``, beyond the ``gib`` that it needs anyway."""
+    pool = config.run.face
+    shares = [node["memory"] / 2**30 * cpus / node["CPU"] for node in hardware.nodes if node.get("memory")]
+    if not shares or pool.model_fields_set & {"workers", "cpus", "memory_mib", "recycle_mib"}:
+        return {}
+    return {"kept_mib": min(pool.kept_mib + max(0, math.floor((min(shares) - gib) * 8)) * 128, _MOST_KEPT_MIB)}
 
 
 def _workers_per_gpu(hardware: Hardware) -> int:

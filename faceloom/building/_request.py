@@ -31,10 +31,15 @@ _SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVE
 _MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
 
 
+def quick_settings() -> dict[str, Any]:
+    """Those of the packaged config ``quick``, except for the flow, which depends on the hardware."""
+    return {name: tree for name, tree in other_than_default(load(CurationConfig, "quick")).items() if name != "flow"}
+
+
 def _every_second() -> dict[str, Any]:
-    """Settings that take all that passes the rules, of every person, in pieces, and say who speaks."""
+    """Settings that take all that passes the rules, of every person, in pieces and quickly, and say who speaks."""
     tree = {"character": {"each": True}, "window": {"tile": True, "most": 100_000}, "video": {"piece_s": 60.0}}
-    return {**tree, "measures": {"speaker": {}}}
+    return {**quick_settings(), **tree, "measures": {"speaker": {}}}
 
 
 @dataclass(frozen=True)
@@ -116,6 +121,7 @@ class Request:
             **_every_second(),
             "export": {**values(crops), "seconds": round(written / target.fps, 4)},
         }
+        tree["export"]["video"] = dict(tree["sample_video"])
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
         tree["window"] |= {"frames": analysed, "min_frames": analysed}
         if target.hears:

@@ -1,5 +1,6 @@
 """``faceloom demo``: runs the commands of the whole chain, one after the other."""
 
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -150,6 +151,7 @@ def _make_dataset(
 
 def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
     """Whether the commands that follow can resume with the content of ``dataset``."""
+    from faceloom.building._request import quick_settings
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.preflight import prepare
     from faceloom.runtime.lease_file import lease_path, sighting
@@ -160,13 +162,13 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
     driver = sighting(lease_path(dataset))
     if driver is not None and driver.at_work:
         return True  # `curate` reports which driver it is
-    try:
-        if not prepare(config.load(CurationConfig, settings, curating), manifest, dataset).finished:
-            return True
-        prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
-    except UserError:
-        return False
-    return not problems_of(dataset)
+    for defaults in ([quick_settings()], []):  # earlier versions had no quick settings, and a build keeps its own
+        with suppress(UserError):
+            plan = prepare(config.load(CurationConfig, settings, curating, defaults=defaults), manifest, dataset)
+            if plan.finished:
+                prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
+            return not (plan.finished and problems_of(dataset))
+    return False
 
 
 def _train(data: Path, run: Path, overrides: list[str], held_out: Path | None, console: Console) -> None:

@@ -33,8 +33,27 @@ def chosen(hardware, *overrides, **options):
 
 def test_cpus_get_the_cheaper_flow_and_real_tokens():
     config, sizes = chosen(Hardware([node(2, 16)]))
-    assert (config.flow.scale, config.flow.iterations, config.face.encoder) == (0.3333, 4, "siglip")
-    assert (sizes.face, sizes.flow) == (2, 2)
+    assert (config.flow.scale, config.flow.iterations, config.flow.every) == (0.3, 3, 2)
+    assert (config.face.encoder, sizes.face, sizes.flow) == ("siglip", 2, 2)
+
+
+@pytest.mark.parametrize(
+    ("overrides", "config", "flow"),
+    [(["flow.scale=1"], None, (1, 4, 1)), (["flow.iterations=8"], None, (0.3333, 8, 1)), ([], "cpu", (0.3333, 4, 1))],
+)
+def test_who_chooses_the_flow_gets_raft_on_every_frame(overrides, config, flow):
+    found = chosen(Hardware([node(2, 16)]), *overrides, config=config)[0].flow
+    assert (found.scale, found.iterations, found.every) == flow
+
+
+@given(cpus=st.integers(1, 256), gib=st.integers(5, 1024), target=st.sampled_from([None, "musubi"]))
+def test_kept_frames_take_spare_memory_and_cost_no_worker(cpus, gib, target):
+    hardware = Hardware([node(cpus, gib)])
+    config, sizes = chosen(hardware, target=target)
+    assert sizes == chosen(hardware, "run.face.kept_mib=384", target=target)[1]
+    assert sizes.face * (0.6 + config.run.face.kept_mib / 1024) + sizes.flow * (0.3 if target else 3.0) <= gib
+    if target and gib >= 4 * cpus:
+        assert config.run.face.kept_mib * 2**20 > 60 * 12 * 1920 * 1080 * 1.5  # a piece of 1080p
 
 
 def test_gpus_get_the_full_flow_and_no_core_has_two_workers():
@@ -81,7 +100,7 @@ def test_a_machine_that_is_too_small_may_try_and_is_warned():
 def test_what_the_user_sets_wins():
     machine = Hardware([node(16, 64, 1)], [A800])
     for config, _ in (chosen(machine, config="cpu"), chosen(machine, "run.flow.gpus=0")):
-        assert (config.run.flow.gpus, config.flow.scale, config.face.encoder) == (0, 0.3333, "siglip")
+        assert (config.run.flow.gpus, config.flow.scale, config.face.encoder) == (0, 0.3, "siglip")
     assert chosen(Hardware([node(2, 16)]), "flow.scale=1")[0].flow.scale == 1
 
 

@@ -60,6 +60,12 @@ def test_the_result_counts_what_is_in_the_files(built):
     assert all((folder / result[name]).exists() for name in ("manifest", "dataset", "audit", "export"))
 
 
+def test_the_export_is_compressed_as_the_build_chose(built):
+    clips = list((built[0] / "out/export").rglob("*.mp4"))
+    assert clips
+    assert all(b" subme=2 " in clip.read_bytes() and b" crf=11.0 " in clip.read_bytes() for clip in clips)  # veryfast
+
+
 def test_the_script_runs_once_and_is_left_without_ray(built):
     folder, result = built
     assert ((folder / "starts.txt").read_text(), result["connected"]) == ("start", False)

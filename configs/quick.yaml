@@ -1,0 +1,17 @@
+# Settings that save CPU time and change the stored bytes a little. `faceloom build` uses them, but for the flow only on
+# machines without a GPU. bench/README.md says what they save and what they cost in quality.
+curate:
+  census:
+    rest: true                   # default false
+  occlusion:
+    skim: true                   # default false
+  sample_video:
+    preset: veryfast             # default medium
+    crf: 11                      # default 14; with this preset, the picture is then as good
+    quick: true                  # default false
+  flow:
+    scale: 0.3                   # default 1.0
+    iterations: 3                # default 12
+    every: 2                     # default 1
+    batch_pairs: 1               # default 4
+    device: cpu
