@@ -1,19 +1,17 @@
-"""What a minute of video costs on one core, step by step, compared with Data-Juicer's motion score.
+"""What a minute of video and a sample cost on one core, compared with an earlier version and with Data-Juicer.
 
-    python -m bench.cost [--videos DIR] [--rounds 3] [--peer PYTHON] [--config cpu] [--set A.B=C]
+    python -m bench.cost [--videos DIR] [--before CHECKOUT] [--peer PYTHON] [--rounds 3] [--samples 4] [--set A.B=C]
 
-Without ``--videos``, the demo's footage is used. One single-threaded process with loaded models takes whole videos, after
-one to warm up. Process CPU time counts.
+Without ``--videos``, the demo's footage is used. This version has the packaged config ``quick``, whose settings ``build``
+chooses without a GPU; ``--before`` has ``cpu``. Each contender is one single-threaded process with loaded models, which has
+had one video to warm up. They take turns, video by video. Process CPU time counts, and of the rounds the lowest for each
+video, because other load only adds to it.
 
-- The *full verdict* is every statistic of a clip: probe, census, landmarks, motion, sound, hands and text. Text is only
-  detected if the configuration asks for it. No rule ends a clip early.
-- Data-Juicer's ``VideoMotionScoreFilter`` computes one statistic: the mean magnitude of Farneback flow at 2 fps. *native*
-  is its default; *256* first resizes the shorter side, as its recipes do. This compares what a decision costs, not what
-  it is worth.
-- Both take turns, video by video. For each video and step the lowest time counts, because other load only adds to it.
-- Clips without a trackable face are cheap for Faceloom, so the ratios leave them out.
-- The steps of a sample are measured once per video, with the settings of ``--config``. With AMX or AVX512-BF16, flow is
-  measured in both number formats.
+- The *full verdict* is every statistic of a clip, with up to four windows. No rule ends a clip early.
+- A *sample* is cropped and encoded, and gets its flow; with AMX or AVX512-BF16, in both number formats. It is made once, of
+  ``--samples`` videos. Its PSNR is against the source's crop, shrunk by Pillow. ``bench.flow_quality`` judges the flow.
+- Data-Juicer's ``VideoMotionScoreFilter`` computes one statistic: the mean magnitude of Farneback flow at 2 fps, with the
+  shorter side at 256 px as in its recipes. This compares what a decision costs, not what it is worth.
 
 The peer needs Python 3.10 to 3.12. It imports ``aiohttp`` without declaring it, and installs ``ray`` at run time if that
 is missing. Pass ``--peer ~/dj/bin/python`` after:
@@ -24,209 +22,148 @@ is missing. Pass ``--peer ~/dj/bin/python`` after:
 
 import argparse
 import json
-import multiprocessing
 import os
-import statistics
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from statistics import fmean, median
 from typing import Any
 
 from rich.table import Table
 
-from bench.curation import ONE_THREAD, Video, console, list_videos, silence
+from bench.curation import ONE_THREAD, Video, console, list_videos
 from faceloom import config
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import weights
-from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
 from faceloom.host.device import computes_bfloat16
 from faceloom.weights.node_models import bring_to_node
 
+Answer = dict[str, Any]
+Ask = Callable[..., Answer]
+
+NOW, PEER = "now", "Data-Juicer"
 VERDICT = ("probe", "census", "landmarks", "motion", "sound", "hands", "text")
-SAMPLE = ("crop", "encode", "identity")
-PEER_SIZES = (256, None)
-"""The shorter side in Data-Juicer's recipes, and its default, the native size."""
+SAMPLE = ("crop", "encode", "flow")
+PEER_SIZE = 256
+_HERE = Path(__file__).parent
 
 
 def main() -> None:
-    """Print the table."""
+    """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--videos", type=Path, metavar="DIR", help="folder of videos (default: the demo's)")
-    parser.add_argument("--rounds", type=int, default=3, help="times that verdicts are measured (default: %(default)s)")
+    parser.add_argument("--before", type=Path, metavar="CHECKOUT", help="an earlier version")
     parser.add_argument("--peer", type=Path, metavar="PYTHON", help="interpreter of an environment with Data-Juicer")
-    parser.add_argument("--config", default="cpu", help="curation config (default: %(default)s)")
-    parser.add_argument("--set", action="append", default=[], metavar="A.B=C", help="override one key of the config")
+    parser.add_argument("--rounds", type=int, default=3, help="times that verdicts are measured (default: %(default)s)")
+    parser.add_argument("--samples", type=int, default=4, help="videos that give a sample (default: %(default)s)")
+    parser.add_argument("--config", default="quick", help="curation config of this version (default: %(default)s)")
+    parser.add_argument("--set", action="append", default=[], metavar="A.B=C", help="override one key of that config")
     args = parser.parse_args()
 
     os.environ |= dict.fromkeys(ONE_THREAD, "1")
+    worker = [sys.executable, "-P", str(_HERE / "cost_worker.py")]
     try:
-        settings = config.load(CurationConfig, args.config, args.set)
-        # A pool whose processes cannot start waits for ever.
-        bring_to_node(weights(settings))
+        bring_to_node(weights(config.load(CurationConfig, args.config, args.set)))
         videos = list_videos(args.videos)
         if args.peer and not args.peer.is_file():
             raise UserError(f"--peer {args.peer} does not exist; --help says how to make that environment")
-        costs, peer = measure(settings, videos, args.rounds, args.peer)
+        with ExitStack() as stack:
+            versions = {NOW: stack.enter_context(answering([*worker, args.config, *args.set], _HERE.parent))}
+            if args.before:
+                versions[args.before.name] = stack.enter_context(answering([*worker, "cpu"], args.before))
+            contenders = dict(versions)
+            if args.peer:
+                contenders[PEER] = stack.enter_context(
+                    answering([str(args.peer.absolute()), str(_HERE / "data_juicer_motion.py"), str(PEER_SIZE)])
+                )
+            found = verdicts(contenders, videos, args.rounds)
+            report_verdicts(videos, found)
+            kept = [video for at, video in enumerate(videos) if all(found[name][at]["samples"] for name in versions)]
+            if kept and args.samples:
+                report_samples(versions, kept[:: max(1, len(kept) // args.samples)][: args.samples])
     except UserError as error:
         raise SystemExit(f"error: {error}") from None
-    report(costs, peer)
-
-
-@dataclass
-class Cost:
-    """The least CPU seconds that each step of a video took in any round, and those of the peer at each of its sizes."""
-
-    video: Video
-    samples: int
-    steps: dict[str, float]
-    peer: dict[int | None, float]
-
-    @property
-    def verdict_s(self) -> float:
-        """CPU seconds until every statistic is known."""
-        return sum(self.steps.get(step, 0.0) for step in VERDICT)
-
-
-def measure(
-    settings: CurationConfig, videos: Sequence[Video], rounds: int, python: Path | None
-) -> tuple[list[Cost], Mapping[str, Any] | None]:
-    """Decide each video and have the peer score it, in turn, ``rounds`` times. In the first round, also finish a sample."""
-    costs = [Cost(video, 0, {}, {}) for video in videos]
-    with _peer(python) as (peer, score), multiprocessing.get_context("spawn").Pool(1, _load, (settings,)) as pool:
-        # The first call of each pays for what is loaded late; it is not counted.
-        shortest = min(videos, key=lambda video: video.duration_s * video.width * video.height).clip
-        pool.apply(_work, (shortest, True))
-        for size in PEER_SIZES:
-            score(shortest.path, size)
-        for number in range(rounds):
-            for cost in costs:
-                cost.samples, steps = pool.apply(_work, (cost.video.clip, number == 0))
-                _keep_least(cost.steps, steps)
-                _keep_least(cost.peer, {size: score(cost.video.clip.path, size) for size in PEER_SIZES})
-    return costs, peer
-
-
-def _keep_least(least: dict[Any, float], found: Mapping[Any, float]) -> None:
-    # Whatever else the machine does only ever adds to a time.
-    for name, seconds in found.items():
-        least[name] = min(seconds, least.get(name, seconds))
-
-
-_workers: tuple[FaceWork, dict[str, FlowWork]]
-
-
-def _load(settings: CurationConfig) -> None:
-    global _workers
-    silence()
-    formats = ["fp32", "bf16"] if computes_bfloat16() else ["fp32"]
-    flow = {
-        dtype: FlowWork(settings.model_copy(update={"flow": settings.flow.model_copy(update={"dtype": dtype})}))
-        for dtype in formats
-    }
-    _workers = FaceWork(settings, all_statistics=True), flow
-
-
-def _work(clip: Clip, finish: bool) -> tuple[int, dict[str, float]]:
-    """The number of samples of ``clip``, and the CPU seconds of its steps, with ``finish`` also those of its first sample."""
-    face, flow = _workers
-    decided = face.decide(clip)
-    decision, draft = decided[0]
-    steps = dict(decision.cpu_s)
-    if draft is None:
-        return 0, steps
-    for dtype, worker in flow.items() if finish else ():
-        spent = worker.finish(decision, draft)[0].cpu_s
-        steps |= {f"flow in {dtype}": spent["flow"], "identity": spent["identity"]}
-    return len(decided), steps
 
 
 @contextmanager
-def _peer(python: Path | None) -> Iterator[tuple[dict[str, Any] | None, Callable[[str, int | None], float]]]:
-    """What the peer says of itself, and a function that has it score one video at one size: CPU seconds."""
-    if python is None:
-        yield None, lambda _path, _size: float("nan")
-        return
-    script = Path(__file__).with_name("data_juicer_motion.py")
-    with tempfile.TemporaryFile("w+") as complaints:
-        process = subprocess.Popen(
-            [str(python.absolute()), str(script)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=complaints,
-            text=True,
-        )
-        questions, answers = process.stdin, process.stdout
-        assert questions is not None
-        assert answers is not None
+def answering(command: Sequence[str], checkout: Path | None = None) -> Iterator[Ask]:
+    """A function that sends its arguments to the process ``command`` as a line of JSON, and returns the answer."""
+    environment = os.environ | {"PYTHONPATH": str(checkout.absolute()) if checkout else ""}
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with (
+        tempfile.TemporaryFile("w+") as complaints,
+        subprocess.Popen(command, env=environment, stderr=complaints, **pipes) as process,
+    ):
 
-        def hear() -> dict[str, Any]:
-            line = answers.readline()
-            if not line:
+        def hear() -> Answer:
+            assert process.stdout is not None
+            if not (line := process.stdout.readline()):
                 complaints.seek(0)
-                last = "".join(complaints.readlines()[-5:])
-                raise UserError(f"{python} {script.name} ended; --help says what it needs:\n{last}")
-            content: dict[str, Any] = json.loads(line)
-            return content
+                raise UserError(f"{' '.join(command)} ended:\n{''.join(complaints.readlines()[-5:])}")
+            return dict(json.loads(line))
 
-        def score(path: str, size: int | None) -> float:
-            print(json.dumps({"path": path, "size": size}), file=questions, flush=True)
-            return float(hear()["cpu_s"])
+        def ask(**question: Any) -> Answer:
+            print(json.dumps(question), file=process.stdin, flush=True)
+            return hear()
 
-        try:
-            yield hear(), score
-        finally:
-            questions.close()
-            process.wait()
+        hear()  # it is ready
+        yield ask
 
 
-def report(costs: Sequence[Cost], peer: Mapping[str, Any] | None) -> None:
-    """Print the cost of a minute and of a sample, the ratios to the peer, and what a million such clips would take."""
-    minutes = sum(cost.video.duration_s for cost in costs) / 60
-    kept = [cost for cost in costs if cost.samples]
-    samples = sum(cost.samples for cost in costs)
-    table = Table("CPU seconds", "per minute of footage", "per sample", box=None, title_justify="left")
-    for step in VERDICT:
-        table.add_row(step, f"{sum(cost.steps.get(step, 0.0) for cost in costs) / minutes:.2f}", "")
-    verdict_s = sum(cost.verdict_s for cost in costs)
-    table.add_row("full verdict", f"{verdict_s / minutes:.2f}", "")
-    for size in PEER_SIZES if peer else ():
-        seconds = sum(cost.peer[size] for cost in costs)
-        table.add_row(f"Data-Juicer's motion score, {size or 'native'}", f"{seconds / minutes:.2f}", "")
-    table.add_section()
-    each = {
-        step: statistics.fmean(c.steps[step] for c in kept)
-        for step in (kept[0].steps if kept else ())
-        if step not in VERDICT
-    }
-    for step, seconds in each.items():
-        table.add_row(step, "", f"{seconds:.2f}")
+def verdicts(contenders: Mapping[str, Ask], videos: Sequence[Video], rounds: int) -> dict[str, list[Answer]]:
+    """Each contender's quickest answer for each video."""
+    shortest = min(videos, key=lambda video: video.duration_s * video.width * video.height)
+    found: dict[str, list[Answer]] = {name: [] for name in contenders}
+    for video in [shortest, *videos]:
+        turns = [{name: ask(path=video.clip.path) for name, ask in contenders.items()} for _ in range(rounds)]
+        for name, answers in found.items():
+            answers.append(min((turn[name] for turn in turns), key=seconds))
+    return {name: answers[1:] for name, answers in found.items()}
+
+
+def seconds(answer: Answer, steps: Sequence[str] | None = None) -> float:
+    """The CPU time of ``steps``, or of all."""
+    return float(sum(spent for step, spent in answer["cpu_s"].items() if steps is None or step in steps))
+
+
+def report_verdicts(videos: Sequence[Video], found: Mapping[str, Sequence[Answer]]) -> None:
+    """Print the cost of each video and of a minute, and the ratios."""
+    table = Table("CPU seconds", "size", *found, "verdict", box=None)
+    for video, *answers in zip(videos, *found.values(), strict=True):
+        said = dict.fromkeys(f"{each['verdict']} {each['samples']}" for each in answers if "verdict" in each)
+        cells = (f"{seconds(each):.2f}" for each in answers)
+        table.add_row(video.clip.source_key, f"{video.width}×{video.height}", *cells, ", but before: ".join(said))
+    minutes = sum(video.duration_s for video in videos) / 60
+    for label, steps in [*((step, [step]) for step in VERDICT), ("all", None)]:
+        spent = [sum(seconds(each, steps) for each in answers) / minutes for answers in found.values()]
+        if any(spent):
+            table.add_row(f"a minute: {label}", "", *(f"{each:.1f}" if each else "" for each in spent))
     console.print(table)
-    # Where no face can be followed, a verdict is cheap.
-    full = [cost for cost in costs if "motion" in cost.steps]
-    for size in PEER_SIZES if peer and full else ():
-        sums = sum(cost.verdict_s for cost in full) / sum(cost.peer[size] for cost in full)
-        median = statistics.median(cost.verdict_s / cost.peer[size] for cost in full)
+    for name in [name for name in found if name != NOW]:
+        ratios = [seconds(ours) / seconds(theirs) for ours, theirs in zip(found[NOW], found[name], strict=True)]
+        total = sum(map(seconds, found[NOW])) / sum(map(seconds, found[name]))
         console.print(
-            f"full verdict / motion score, {size or 'native'}: {sums:.3f} of the sums, {median:.3f} median, "
-            f"{len(full)} videos"
+            f"full verdict / {name}: {total:.2f} of the sums, {median(ratios):.2f} median, {max(ratios):.2f} at most; "
+            f"ahead on {sum(ratio < 1 for ratio in ratios)} of {len(ratios)} videos"
         )
-    for dtype in ("fp32", "bf16"):
-        if f"flow in {dtype}" in each:
-            sample_s = sum(each[step] for step in SAMPLE) + each[f"flow in {dtype}"]
-            hours = (verdict_s + samples * sample_s) / len(costs) * 1e6 / 3600
-            console.print(
-                f"a million such clips ({60 * minutes / len(costs):.0f} s each, {samples / len(costs):.1f} samples): "
-                f"{hours:,.0f} core hours with flow in {dtype}"
-            )
-    if peer:
-        console.print(
-            f"Data-Juicer {peer['data_juicer']} VideoMotionScoreFilter, 2 fps, OpenCV {peer['opencv']}; one thread each"
-        )
+
+
+def report_samples(versions: Mapping[str, Ask], videos: Sequence[Video]) -> None:
+    """Make a sample of each of ``videos``, and print the means."""
+    table = Table("a sample", *SAMPLE, "CPU seconds", "ratio", "PSNR, dB", "KiB of video", box=None)
+    for dtype in ["fp32", "bf16"] if computes_bfloat16() else ["fp32"]:
+        turns = [{name: ask(path=video.clip.path, dtype=dtype) for name, ask in versions.items()} for video in videos]
+        totals = {name: fmean(seconds(turn[name], SAMPLE) for turn in turns) for name in versions}
+        for name, total in totals.items():
+            steps = (fmean(seconds(turn[name], [step]) for turn in turns) for step in SAMPLE)
+            psnr, kib = (fmean(turn[name][key] for turn in turns) for key in ("psnr_db", "kib"))
+            cells = (f"{cell:.2f}" for cell in (*steps, total, total / [*totals.values()][-1], psnr))
+            table.add_row(f"{name}, {dtype}", *cells, f"{kib:.0f}")
+    console.print(table)
 
 
 if __name__ == "__main__":

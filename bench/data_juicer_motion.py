@@ -1,15 +1,15 @@
-"""Data-Juicer's motion score, one video a line: what ``bench.curation`` runs in Data-Juicer's own virtual environment.
+"""Data-Juicer's motion score, one video a line: what ``bench.cost`` runs in Data-Juicer's own virtual environment.
 
-Needs nothing of Faceloom. Reads ``{"path": …, "size": null | 256}`` a line on standard input, and answers each with
-``{"cpu_s": …, "score": …, "keep": …}``; the first line it writes says what it is. CPU seconds are of this process, all
-its threads, without loading.
+    python data_juicer_motion.py SHORTER_SIDE
+
+Needs nothing of Faceloom. Reads ``{"path": …}`` a line on standard input, and answers each with the CPU seconds of this
+process and all its threads, without loading. The first line that it writes says that it is ready.
 """
 
 import json
 import os
 import sys
 import time
-from importlib.metadata import version
 from typing import Any
 
 
@@ -27,17 +27,12 @@ def main() -> None:
     from data_juicer.utils.constant import Fields
 
     cv2.setNumThreads(1)
-    operators = {size: VideoMotionScoreFilter(sampling_fps=2, size=size) for size in (None, 256)}
-    answer({"data_juicer": version("py-data-juicer"), "opencv": cv2.__version__, "python": sys.version.split()[0]})
+    operator = VideoMotionScoreFilter(sampling_fps=2, size=int(sys.argv[1]))
+    answer({})
     for line in sys.stdin:
-        question = json.loads(line)
-        operator = operators[question["size"]]
         start = time.process_time()
-        sample = operator.compute_stats_single({"videos": [question["path"]], Fields.stats: {}})
-        keep = operator.process_single(sample)
-        seconds = time.process_time() - start
-        score = float(sample[Fields.stats]["video_motion_score"][0])
-        answer({"cpu_s": seconds, "score": score, "keep": bool(keep)})
+        operator.process_single(operator.compute_stats_single({"videos": [json.loads(line)["path"]], Fields.stats: {}}))
+        answer({"cpu_s": {"score": time.process_time() - start}})
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Whether the filters reject footage with a known fault, and keep the same footage without it.
 
-    python -m bench.filters [--videos DIR] [--only WORD] [--json FILE] [--robustness] [--labels FILE]
+    python -m bench.filters [--videos DIR] [--config NAME] [--only WORD] [--json FILE] [--robustness] [--labels FILE]
 
 Composites (the default). Each video in DIR must show one person alone. It contributes the 49 frames that curation keeps,
 played forwards and backwards at 480p, 16:9 and 12 fps. These people and the demo's talking man appear in about 200
@@ -82,6 +82,7 @@ def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--videos", type=Path, metavar="DIR", help="folder of videos, each of one person alone")
+    parser.add_argument("--config", help="curation config for the videos and their composites (default: the defaults)")
     parser.add_argument("--only", default="", metavar="WORD", help="composites with WORD in their name, case or rules")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write every verdict and statistic there too")
     parser.add_argument("--robustness", action="store_true", help="compare copies of the videos instead")
@@ -92,7 +93,7 @@ def main() -> None:
     args = parser.parse_args()
     try:
         bring_to_node(face_weights(CurationConfig()))  # a pool whose processes cannot start waits for ever
-        videos = [] if args.labels else list_videos(args.videos)
+        videos = [] if args.labels else list_videos(args.videos, config.load(CurationConfig, args.config))
         if args.robustness:
             passed, copies = compare_variants(videos, args.cache, args.processes, console)
             tree: object = {n: {v: r.as_json() for v, r in results.items()} for n, results in copies.items()}
@@ -111,12 +112,12 @@ def main() -> None:
     sys.exit(0 if passed else 1)
 
 
-def list_videos(root: Path | None) -> list[Footage]:
-    """The videos below ``root``, to be curated with the default configuration."""
+def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:
+    """The videos below ``root``, to be curated with ``settings``."""
     if root is None:
         return []
     clips = [entry for entry in entries(root) if isinstance(entry, Clip)]
-    return [Footage(Path(clip.path).stem, clip.path, CurationConfig()) for clip in clips]
+    return [Footage(Path(clip.path).stem, clip.path, settings) for clip in clips]
 
 
 def look(videos: Sequence[Footage], cache: Path, processes: int, only: str) -> list[Judged]:

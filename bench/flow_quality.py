@@ -1,108 +1,107 @@
-"""What cheaper flow settings cost in quality, on footage of one's own.
+"""What cheaper flow settings cost in quality, on the samples of a dataset.
 
-    python -m bench.flow_quality --videos *.mp4 [--pairs 6] [--reference raft-large]
+    python -m bench.flow_quality DATASET [--samples 60] [--seed 0] [--cache DIR] [--try A=B,C=D ...]
 
-Each video gives consecutive frames at 12 fps from its middle, cropped by centre to 480×720. Every setting computes the
-pooled foreground flow F of the same pairs; the table gives its Pearson correlation with the reference (full resolution,
-12 iterations) over all cells and pairs of a video, mean and minimum over videos, and the CPU seconds a pair takes on
-one thread, which is what it would last on an idle core.
+Samples are taken from the sources in turn, and each gives one latent frame, chosen at random. Each
+setting computes its pooled foreground flow. The table has Pearson's correlation over all cells with that of RAFT at full
+size with 12 iterations, and its mean among the samples whose reference has less than 0.25 px of mean flow. ``--try`` adds
+keys of the section ``flow`` to the packaged configs ``cpu`` and ``quick``. ``bench.cost`` measures the time.
+
+A reference takes 15 to 30 CPU seconds; ``--cache`` keeps them.
 """
 
 import argparse
-import statistics
-import time
+import hashlib
+import itertools
+import tempfile
+from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 
-import av
 import cv2
 import numpy as np
 import torch
+from rich.table import Table
 
-from faceloom.curation.measure.flow import FlowConfig, FlowEstimator, foreground, pool
-from faceloom.shards.schema import FPS, HEIGHT, WIDTH
-from faceloom.weights.models import model_path
+from bench.curation import console
+from faceloom.config import load
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure.flow import CELL, STRIDE, FlowConfig, FlowEstimator, foreground, pool
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.index import read_field, read_index
+from faceloom.shards.schema import decode_field
+from faceloom.shards.video import decode_video
+from faceloom.weights.node_models import bring_to_node
 
-CANDIDATES = (
-    ("raft-small", 1.0, 12),
-    ("raft-small", 1.0, 6),
-    ("raft-small", 0.5, 12),
-    ("raft-small", 0.5, 6),
-    ("raft-small", 0.5, 4),
-    ("raft-small", 1 / 3, 6),
-    ("raft-small", 1 / 3, 4),
-    ("raft-small", 0.25, 6),
-    ("raft-large", 0.5, 12),
-    ("raft-large", 0.5, 6),
-    ("raft-large", 0.5, 4),
-    ("raft-large", 1 / 3, 6),
-    ("raft-large", 1 / 3, 4),
-    ("raft-large", 0.25, 6),
-)
+STILL_PX = 0.25
 
 
 def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--videos", nargs="+", type=Path, required=True)
-    parser.add_argument("--pairs", type=int, default=6, help="frame pairs of each video (default: %(default)s)")
-    parser.add_argument("--reference", choices=("raft-small", "raft-large"), default="raft-small")
-    args = parser.parse_args()
-
+    parser.add_argument("dataset", type=Path)
+    parser.add_argument("--samples", type=int, default=60)
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--cache", type=Path, metavar="DIR")
+    parser.add_argument("--try", dest="tried", nargs="+", default=[], metavar="A=B,C=D")
+    given = parser.parse_args()
     torch.set_num_threads(1)
-    clips = [read_middle(video, args.pairs + 1) for video in args.videos]
-    reference, seconds = measure((args.reference, 1.0, 12), clips)
-    print(f"{len(clips)} videos, {args.pairs} pairs each; reference {args.reference}, scale 1, 12 iterations")
-    print(f"{'model':<11} {'scale':>5} {'iterations':>10} {'corr. mean':>10} {'min':>6} {'s/pair':>7}")
-    print(f"{args.reference:<11} {1:5.2f} {12:10d} {1:10.3f} {1:6.3f} {seconds:7.2f}")
-    for candidate in CANDIDATES:
-        if candidate == (args.reference, 1.0, 12):
-            continue
-        fields, seconds = measure(candidate, clips)
-        correlations = [
-            float(np.corrcoef(field.ravel(), true.ravel())[0, 1]) for field, true in zip(fields, reference, strict=True)
-        ]
-        model, scale, iterations = candidate
-        print(
-            f"{model:<11} {scale:5.2f} {iterations:10d} {statistics.mean(correlations):10.3f} {min(correlations):6.3f} "
-            f"{seconds:7.2f}",
-            flush=True,
+    cv2.setNumThreads(1)
+    settings = {f"--config {name}": load(CurationConfig, name).flow for name in ("cpu", "quick")}
+    for keys in given.tried:
+        settings[keys] = load(CurationConfig, "cpu", [f"flow.{key}" for key in keys.split(",")]).flow
+
+    clips = list(itertools.islice(latent_frames(given.dataset, given.seed), given.samples))
+    with tempfile.TemporaryDirectory() as scratch:
+        references = [reference(frames, given.cache or Path(scratch)) for frames in clips]
+    still = np.array([mean_px < STILL_PX for _, mean_px in references])
+    table = Table(f"{len(clips)} samples", "median", "mean", "least", f"mean of {still.sum()} still ones", box=None)
+    for name, config in settings.items():
+        cheap = estimator(config)
+        # The pair in front of the latent frame is computed too, so that the steps of RAFT lie as in a whole sample.
+        fields = (field(list(cheap.pairs(frames))[1:])[0] for frames in clips)
+        found = np.array(
+            [np.corrcoef(a.ravel(), b.ravel())[0, 1] for a, (b, _) in zip(fields, references, strict=True)]
         )
+        cells = np.median(found), found.mean(), found.min(), found[still].mean() if still.any() else np.nan
+        table.add_row(name, *(f"{cell:.3f}" for cell in cells))
+    console.print(table)
 
 
-def measure(candidate: tuple[str, float, int], clips: list[np.ndarray]) -> tuple[list[np.ndarray], float]:
-    """Pooled foreground flow [pairs, 60, 90] of each clip, and the CPU seconds a pair took."""
-    model, scale, iterations = candidate
-    config = FlowConfig.model_validate({"model": model, "scale": scale, "iterations": iterations, "device": "cpu"})
-    estimator = FlowEstimator(config, model_path(model, "--reference"))
-    list(estimator.pairs(clips[0][:2]))  # warm up
-    start = time.process_time()
-    flows = [list(estimator.pairs(clip)) for clip in clips]
-    seconds = (time.process_time() - start) / sum(len(pairs) for pairs in flows)
-    fields = [np.stack([pool(foreground(np.hypot(*np.moveaxis(flow, -1, 0)))[0]) for flow in pairs]) for pairs in flows]
-    return fields, seconds
+def latent_frames(dataset: Path, seed: int) -> Iterator[np.ndarray]:
+    """Of each sample, without bars: the five frames whose pairs make one latent frame, and the frame in front of them."""
+    by_source = defaultdict(list)
+    for part in sorted({shard.part for shard in DatasetRecord.load(dataset).shards}):
+        index, tar = read_index(index_path(dataset, part)), tar_path(dataset, part)
+        for key in index.keys:
+            meta = decode_field("meta.json", read_field(tar, index.entry(key, "meta.json")))
+            by_source[meta["source_key"]].append((meta, tar, index.entry(key, "video.mp4")))
+    random = np.random.default_rng(seed)
+    for meta, tar, entry in filter(None, itertools.chain(*itertools.zip_longest(*by_source.values()))):
+        first = STRIDE * random.integers((meta["n_valid"] - 2) // STRIDE)
+        yield decode_video(read_field(tar, entry))[first : first + STRIDE + 2, :, slice(*meta["valid_x0x1"])].copy()
 
 
-def read_middle(video: Path, count: int) -> np.ndarray:
-    """``count`` frames at 12 fps around the middle of the video: uint8 [count, 480, 720, 3] RGB."""
-    with av.open(str(video)) as container:
-        stream = container.streams.video[0]
-        frames = [centre_crop(frame.to_ndarray(format="rgb24")) for frame in container.decode(stream)]
-        step = float(stream.average_rate or FPS) / FPS
-    span = round((count - 1) * step)
-    if len(frames) <= span:
-        raise SystemExit(f"{video}: {len(frames)} frames are too few for {count} at {FPS} fps")
-    first = (len(frames) - span) // 2
-    return np.stack([frames[first + min(span, round(i * step))] for i in range(count)])
+def estimator(config: FlowConfig) -> FlowEstimator:
+    """RAFT with these settings."""
+    return FlowEstimator(config, bring_to_node({config.model: "flow.model"})[config.model])
 
 
-def centre_crop(frame: np.ndarray) -> np.ndarray:
-    """The largest central 3:2 part of the frame, resized to 480×720."""
-    height, width = frame.shape[:2]
-    scale = min(height / HEIGHT, width / WIDTH)
-    crop_height, crop_width = round(HEIGHT * scale), round(WIDTH * scale)
-    top, left = (height - crop_height) // 2, (width - crop_width) // 2
-    part = frame[top : top + crop_height, left : left + crop_width]
-    return cv2.resize(part, (WIDTH, HEIGHT), interpolation=cv2.INTER_AREA if scale > 1 else cv2.INTER_CUBIC)
+def field(flows: list[np.ndarray]) -> tuple[np.ndarray, float]:
+    """The pooled foreground flow of the pairs ``flows``, in whole cells, and their mean flow in px."""
+    found = [foreground(np.hypot(flow[..., 0], flow[..., 1])) for flow in flows]
+    width = flows[0].shape[1] // CELL * CELL
+    return np.mean([pool(F[:, :width]) for F, _ in found], axis=0), float(np.mean([stats.tau for _, stats in found]))
+
+
+def reference(frames: np.ndarray, cache: Path) -> tuple[np.ndarray, float]:
+    """:func:`field` with the default settings."""
+    path = cache / f"{hashlib.sha256(frames.tobytes()).hexdigest()[:16]}.npz"
+    if not path.exists():
+        cache.mkdir(parents=True, exist_ok=True)
+        np.savez(path, *field(list(estimator(FlowConfig(batch_pairs=1)).pairs(frames[1:]))))
+    stored = np.load(path)
+    return stored["arr_0"], float(stored["arr_1"])
 
 
 if __name__ == "__main__":

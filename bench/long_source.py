@@ -55,12 +55,12 @@ class Run:
     all_busy: float
 
 
-def write_cycle(talk: Path, path: Path) -> None:
+def write_cycle(talk: Path, path: Path, lines: int = LINES) -> None:
     """The start of ``talk``, forwards and then backwards."""
     probed, count = probe(str(talk)), CYCLE_S * FPS // 2
     if probed.duration_s < CYCLE_S / 2:
         sys.exit(f"{talk} must last at least {CYCLE_S // 2} s")
-    size = 2 * round(probed.width * LINES / probed.height / 2), LINES
+    size = 2 * round(probed.width * lines / probed.height / 2), lines
     shown = FrameReader(probed).frames(sample_indices(probed.pts_s, FPS)[:count])
     frames = [cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in shown]
     sound = read_sound(str(talk), float(probed.pts_s[0]), CYCLE_S / 2)
