@@ -36,7 +36,7 @@ def pair_flows(flow: np.ndarray, greys: Sequence[np.ndarray]) -> Iterator[np.nda
 
 def _error(before: np.ndarray, after: np.ndarray, flow: np.ndarray) -> np.ndarray:
     """By how many grey levels each pixel of ``before`` differs from where ``flow`` says that it went: float32 ``[H, W]``."""
-    rows, columns = np.indices(before.shape, np.float32, sparse=True)
+    rows, columns = np.indices((len(before), before.shape[1]), np.float32)
     places = columns + flow[..., 0], rows + flow[..., 1]
     moved = cv2.remap(after.astype(np.float32), *places, cv2.INTER_LINEAR, borderMode=cv2.BORDER_REPLICATE)
     return np.asarray(np.abs(moved - before))
