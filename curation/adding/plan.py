@@ -59,6 +59,10 @@ def prepare(dataset: Path, layer: str, source: str | None = None, overrides: Seq
     # Not face.siglip_model: a dataset from elsewhere must not choose what is downloaded and loaded.
     recorded = recorded_config({"flow": (before or base).config.get("flow", {})})
     config = _only(layer, load(CurationConfig, source, overrides, recorded))
+    flow, was = config.flow, recorded.flow
+    if not source and (flow.scale, flow.iterations) != (was.scale, was.iterations):
+        # Whoever asks for another flow does not expect RAFT to go on skipping frames.
+        config = _only(layer, load(CurationConfig, None, ["flow.every=1", *overrides], recorded))
     _refuse_idle(overrides)
     key, device = ("flow.device", config.flow.device) if layer == FLOW_LAYER else ("face.device", config.face.device)
     refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=key, gpus_key="run.flow.gpus")

@@ -27,6 +27,15 @@ def test_flow_has_the_settings_of_the_dataset_unless_others_are_given(dataset):
     assert prepare(dataset, "flow", "cluster").config.flow.scale == 1
 
 
+@pytest.mark.parametrize(
+    ("overrides", "every"),
+    [([], 2), (["flow.scale=0.3"], 2), (["flow.scale=1"], 1), (["flow.every=2", "flow.scale=1"], 2)],
+)
+def test_another_flow_than_that_of_a_build_sees_every_frame(dataset, overrides, every):
+    DatasetRecord.load(dataset).model_copy(update={"config": {"flow": {"scale": 0.3, "every": 2}}}).save(dataset)
+    assert prepare(dataset, "flow", None, overrides).config.flow.every == every
+
+
 def test_a_dataset_does_not_choose_the_model_to_download(dataset):
     assert prepare(dataset, "face-tokens").config.face.siglip_model == "google/siglip-so400m-patch14-384"
 
