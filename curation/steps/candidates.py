@@ -46,6 +46,8 @@ class FollowedClip:
     track: Track
     canonical: CanonicalFace
     neighbours: Sequence[Neighbour] | None = None
+    _shifts_cm: dict[Span, float] = field(default_factory=dict, init=False, compare=False, repr=False)
+    """The identity shift of each shot, which hundreds of its windows may ask for."""
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""
@@ -99,13 +101,14 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
 
 def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Those of the ``windows`` of a ``shot`` that a second character does not fill, even if he is tolerated in the clip."""
-    shift_cm = _identity_shift_cm(clip, shot)
+    if shot not in clip._shifts_cm:
+        clip._shifts_cm[shot] = _identity_shift_cm(clip, shot)
     result = []
     for window in windows:
         if _contested_frames(clip, window) <= config.character.max_contested_run:
             identity = {
                 "identity_shift_cm": _identity_shift_cm(clip, window),
-                "shot_identity_shift_cm": shift_cm,
+                "shot_identity_shift_cm": clip._shifts_cm[shot],
                 "identity_similarity": least_similarity(clip.track.embeddings, window, shot),
             }
             known = {name: value for name, value in identity.items() if not isnan(value)}
