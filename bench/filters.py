@@ -39,7 +39,7 @@ import sys
 import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import isnan
 from pathlib import Path
 
@@ -129,7 +129,10 @@ def look(videos: Sequence[Footage], cache: Path, processes: int, only: str) -> l
         if planned.outcome != "failed"
     ]
     footage = [*videos, *(each for each, _ in shown)]
-    results, keys = look_at_videos(footage, cache, processes)
+    # The people are those that the defaults choose, so that every configuration meets the same composites.
+    usual = [replace(each, settings=CurationConfig()) for each in videos]
+    _, keys = look_at_videos([*usual, *footage[len(videos) :]], cache, processes)
+    results, _ = look_at_videos(footage, cache, processes)
     judged = [_judged(each.name, "footage", Label("kept"), results[each.name]) for each in videos]
     for each, planned in shown:
         label = Label("kept" if planned.outcome == "kept" else "rejected", (planned.because,))
