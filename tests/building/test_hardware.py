@@ -99,8 +99,8 @@ def test_a_machine_that_is_too_small_may_try_and_is_warned():
 
 def test_what_the_user_sets_wins():
     machine = Hardware([node(16, 64, 1)], [A800])
-    for config, _ in (chosen(machine, config="cpu"), chosen(machine, "run.flow.gpus=0")):
-        assert (config.run.flow.gpus, config.flow.scale, config.face.encoder) == (0, 0.3, "siglip")
+    for (config, _), scale in ((chosen(machine, config="cpu"), 0.3333), (chosen(machine, "run.flow.gpus=0"), 0.3)):
+        assert (config.run.flow.gpus, config.flow.scale, config.face.encoder) == (0, scale, "siglip")
     assert chosen(Hardware([node(2, 16)]), "flow.scale=1")[0].flow.scale == 1
 
 

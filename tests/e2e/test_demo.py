@@ -16,6 +16,7 @@ import webdataset
 
 from faceloom.animation.demo import MAKERS, mean
 from faceloom.cli.demo import FOOTAGE, goes_on
+from faceloom.config import load
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.demo import DEMO
 from faceloom.curation.demo_man import held_out_keys
@@ -71,7 +72,7 @@ def sample(kept: dict[str, dict[str, object]]) -> dict[str, object]:
 def test_real_clips_have_their_outcomes_at_the_default_thresholds(demo: Path) -> None:
     settings = recorded_config(DatasetRecord.load(demo / "dataset").config)
     cheaper = {name: getattr(settings, name) for name in ("flow", "run", "window")}
-    assert settings == CurationConfig().model_copy(update=cheaper)
+    assert settings == load(CurationConfig, "quick").model_copy(update=cheaper)
     rows = manifest_rows(read_ledger(demo / "dataset")).to_pylist()
     found = {row["source_key"]: (row["outcome"], row["rule"] or row["error"] or "") for row in rows}
     assert found == {clip.name: (clip.outcome, clip.because) for clip in DEMO}

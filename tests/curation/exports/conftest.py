@@ -1,9 +1,13 @@
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig
+from faceloom.curation.footage.mp4 import Mp4Writer
 
 
 @pytest.fixture(autouse=True)
 def _quick_compression(monkeypatch):
     """These tests ask which frames a clip shows, not how small it is. Those of ``tests/e2e`` compress as users do."""
-    monkeypatch.setattr("faceloom.curation.exports.cutting._COMPRESSION", SampleVideoConfig(preset="superfast"))
+
+    def writer(*given, **named):
+        return Mp4Writer(*given, **named | {"preset": "superfast"})
+
+    monkeypatch.setattr("faceloom.curation.exports.cutting.Mp4Writer", writer)
