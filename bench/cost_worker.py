@@ -43,7 +43,7 @@ def main() -> None:
 @cache
 def flow_tools(dtype: str) -> FlowTools:
     """RAFT in this number format."""
-    return FlowTools.for_worker(load(CurationConfig, sys.argv[1], [*sys.argv[2:], f"flow.dtype={dtype}"]), None)
+    return FlowTools.load(load(CurationConfig, sys.argv[1], [*sys.argv[2:], f"flow.dtype={dtype}"]))
 
 
 def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | None = None) -> dict[str, Any]:
