@@ -405,16 +405,16 @@ KEPT_MIB = 384
 class FrameReader:
     """Reads the pixels of chosen frames, in display orientation and at the size of the probe, never distorted.
 
-    Frames are decoded one after the other. Except for those that are kept on request, up to :data:`KEPT_MIB`, only one is in
-    memory, however long the video is. Of that limit, ``taken_mib`` is already taken by something else.
+    Frames are decoded one after the other. Except for those that are kept on request, up to ``kept_mib`` or :data:`KEPT_MIB`,
+    only one is in memory, however long the video is. Of that limit, ``taken_mib`` is already taken by something else.
     """
 
     decoder = "pyav"
     """The library that decodes, for the ledger."""
 
-    def __init__(self, probed: Probe, taken_mib: float = 0.0) -> None:
+    def __init__(self, probed: Probe, taken_mib: float = 0.0, kept_mib: float | None = None) -> None:
         self._probe = probed
-        self._taken_mib = taken_mib
+        self._taken_mib, self._kept_mib = taken_mib, kept_mib
         self._half_s = 0.5 / probed.fps if probed.fps else 0.5
         self._kept: dict[int, av.VideoFrame] = {}
         self._in_rgb = RgbConverter()
@@ -437,10 +437,9 @@ class FrameReader:
         wanted = [int(i) for i in indices]
         if wanted and not self._kept.keys() >= set(wanted):
             later = {int(i) for i in keep}
-            if (
-                len(later | self._kept.keys()) * self._probe.width * self._probe.height * self._bytes_per_px
-                > (KEPT_MIB - self._taken_mib) * 2**20
-            ):
+            room_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
+            kept_px = len(later | self._kept.keys()) * self._probe.width * self._probe.height
+            if kept_px * self._bytes_per_px > room_mib * 2**20:
                 later = set()
             yield from self._decode(wanted, later)
             return

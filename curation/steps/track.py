@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import KEPT_MIB, FrameReader, Probe
+from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.character import Cast
 from faceloom.curation.measure.continuity import VIEW_SHAPE, at_breaks, leaping, movements, view
 from faceloom.curation.measure.faces import FaceFinder
@@ -60,7 +60,7 @@ class Track:
 
 def _reader_for(probed: Probe, frames: int, config: CurationConfig) -> FrameReader:
     """A reader that may keep frames in what a track of so many ``frames`` leaves of ``run.face.kept_mib``."""
-    return FrameReader(probed, taken_mib=frames * TRACK_BYTES / 2**20 + KEPT_MIB - config.run.face.kept_mib)
+    return FrameReader(probed, taken_mib=frames * TRACK_BYTES / 2**20, kept_mib=config.run.face.kept_mib)
 
 
 def follow(
