@@ -8,7 +8,7 @@ processes, Ray's among them. FFmpeg's decoders and encoders have one thread, lik
 - The *script* runs PySceneDetect's command once, and ``ffmpeg`` for each clip that the build exported: the same time, crop,
   size and rate. It runs with the build's settings of x264, and with x264's default preset at the same picture quality.
 - The *limit* is one ``ffmpeg`` per core, which together decode the source once and encode as many frames with the build's
-settings.
+  settings.
 
 ``ffmpeg`` must be on the path. ``--keep`` keeps the source and all results, in a new folder.
 """
@@ -32,13 +32,14 @@ from bench.curation import ONE_THREAD, console
 from bench.long_source import repeat, write_cycle
 from faceloom.curation.exports.plan import ExportRecord, read_record
 from faceloom.curation.footage.sample_video import SampleVideoConfig
+from faceloom.host import machine
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field
 
 LINES = 720
 _EVERY_S = 0.2
-_CORES = len(os.sched_getaffinity(0))
+_CORES = machine.cores()
 
 
 def main() -> None:

@@ -40,6 +40,7 @@ from faceloom.curation.manifest.ingest import ingest
 from faceloom.curation.measure.face_tokens import FaceConfig, fetch_encoder
 from faceloom.curation.model_files import weights
 from faceloom.weights.node_models import bring_to_node
+from tests.e2e.command import kill_with_descendants
 
 _CHECKOUT = Path(__file__).parents[1]
 _FORMER_FOOTAGE = ["flow.scale=0.25", "run.block_clips=4"]
@@ -130,7 +131,7 @@ def first_verdict(checkout: Path, arguments: list[str]) -> Start:
                     raise SystemExit(f"error: faceloom {arguments[0]} ended without a verdict:\n{told}") from None
             return Start(time.monotonic() - begun, cpu_by_kind(driver))
         finally:
-            kill_tree(driver)
+            kill_with_descendants(driver)
 
 
 def cpu_by_kind(driver: psutil.Process) -> Counter[str]:
@@ -148,15 +149,6 @@ def kind_of(command: list[str]) -> str:
         return command[0].split()[0].partition(".")[0]
     script = next((word for word in command[1:3] if word.endswith(".py")), command[0] if command else "ended")
     return "/".join(Path(script).parts[-2:])
-
-
-def kill_tree(driver: psutil.Process) -> None:
-    """End ``driver`` and all processes below it."""
-    processes = [driver, *driver.children(recursive=True)]
-    for process in processes:
-        with suppress(psutil.NoSuchProcess):
-            process.kill()
-    psutil.wait_procs(processes, timeout=2)
 
 
 def summary(starts: dict[tuple[str, str], list[Start]]) -> Table:
