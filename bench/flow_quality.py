@@ -4,8 +4,9 @@
 
 Samples are taken from the sources in turn, and each gives one latent frame, chosen at random. Each
 setting computes its pooled foreground flow. The table has Pearson's correlation over all cells with that of RAFT at full
-size with 12 iterations, and its mean among the samples whose reference has less than 0.25 px of mean flow. ``--try`` adds
-keys of the section ``flow`` to the packaged configs ``cpu`` and ``quick``. ``bench.cost`` measures the time.
+size with 12 iterations, and its mean among the samples whose reference has less than 0.25 px of mean flow. Besides the
+packaged configs ``cpu`` and ``quick``, ``--try`` takes ``cpu`` with other keys of the section ``flow``. ``bench.cost``
+measures the time.
 
 A reference takes 15 to 30 CPU seconds; ``--cache`` keeps them.
 """

@@ -22,7 +22,7 @@ _FOLLOW_SCALE = 2.0  # leaves BlazeFace the margin it was trained with
 _MOST = 2  # faces per region
 _MAX_OVERLAP = 0.5  # between the boxes of two faces, as in MediaPipe's landmarker
 # How far the sides of a face's box may have moved since it was detected, as shares of its size: in the frame before, and in
-# this one. The detector's own box wanders by about 0.02 on a still face.
+# this one.
 _DRIFT_BEFORE, _DRIFT = 0.06, 0.1
 
 

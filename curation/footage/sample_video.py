@@ -28,7 +28,7 @@ class SampleVideoConfig(Section):
     ] = "medium"
     """Preset of x264. Slower presets give smaller files."""
     quick: bool = Field(False, exclude_if=lambda quick: not quick)
-    """Whether frames are shrunk and audio is encoded in a quicker way, which is as good but gives other bytes."""
+    """Whether frames are shrunk and audio is encoded in a quicker way, which gives other bytes."""
 
 
 def encode_sample(

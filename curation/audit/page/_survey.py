@@ -83,10 +83,8 @@ def survey(
     with scratch_database() as scratch:
         added, made_of = AddedColumns(dataset, record, scratch), RunningComposition(dataset, record, scratch)
         for batch in fragments.batches([*_FIRST_READ, *statistics_under(config)]):
-            if kept_out.rows(batch).any():
-                receipts.refuse_put_back(
-                    dataset, batch
-                )  # reads the receipts again, so it is not called for every batch
+            if kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
+                receipts.refuse_put_back(dataset, batch)
             columns = statistic_columns(batch, config)
             rows.survey(batch, columns)
             charts.survey(columns, len(batch))

@@ -387,7 +387,7 @@ def test_limits_that_make_no_sense_are_refused(bad: dict[str, float]) -> None:
 
 
 @pytest.mark.parametrize("lines", [500, 720, 1080, 2160])
-def test_quick_shrinking_is_as_close_to_lanczos_as_averaging_and_keeps_fine_patterns_out(lines):
+def test_quick_shrinking_is_at_most_3_db_further_from_lanczos_than_averaging_even_on_noise(lines):
     width = lines * 3 // 2
     noise = np.random.default_rng(0).integers(0, 256, (lines, width, 3), np.uint8)
     window = CropWindow(0, 0, width, lines, "wide", (0, width))
