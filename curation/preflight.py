@@ -2,6 +2,7 @@
 
 import math
 import os
+import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -514,9 +515,13 @@ def _check_writable(out: Path) -> None:
         raise UserError(f"--out {out} is a file; choose a folder")
     try:
         make_folder(out)
-        probe = out / ".faceloom-write-probe"
-        write_atomic(probe, b"")
-        probe.unlink()
+        if is_remote(out):
+            probe = out / ".faceloom-write-probe"
+            write_atomic(probe, b"")
+            probe.unlink(missing_ok=True)  # another command may be checking, too
+        else:
+            # A file without a name: others may be reading or copying the dataset, and a kill leaves nothing behind.
+            tempfile.TemporaryFile(dir=out).close()
     except OSError as error:
         raise UserError(
             f"cannot write to --out {out}: {error.strerror}; choose another folder or fix its permissions"

@@ -1,5 +1,6 @@
 """How many workers of each pool a cluster is given, and what a user is told before a run."""
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -141,3 +142,23 @@ def test_pools_shrink_to_the_memory_but_keep_the_gpus_busy() -> None:
     assert sizes(node, face={"workers": 100}).face == 100
     siglip = load(CurationConfig, None, ["face.encoder=siglip"])
     assert pool_sizes(siglip.run, node, siglip) == PoolSizes(face=14, flow=13)
+
+
+def _one_clip(folder):
+    (folder / "a.mp4").write_bytes(b"never opened")
+    write_manifest([Clip("test", "a", str(folder / "a.mp4"))], folder / "manifest.parquet")
+    return folder / "manifest.parquet"
+
+
+def test_checking_the_output_folder_shows_no_file_to_others(tmp_path):
+    """A folder's time changes whenever a name appears in it, however briefly."""
+    out = tmp_path / "dataset"
+    out.mkdir()
+    os.utime(out, ns=(0, 0))
+    prepare(load(CurationConfig, "demo"), _one_clip(tmp_path), out)
+    assert out.stat().st_mtime_ns == 0
+
+
+def test_an_output_folder_that_takes_no_file_is_refused(tmp_path):
+    with pytest.raises(UserError, match="cannot write to --out /proc: "):  # not even from root
+        prepare(load(CurationConfig, "demo"), _one_clip(tmp_path), Path("/proc"))

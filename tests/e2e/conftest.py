@@ -2,7 +2,7 @@
 
 import fcntl
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import numpy as np
@@ -77,13 +77,24 @@ def manifest(footage: dict[str, Clip], once: Once) -> Path:
     return once("manifest", lambda folder: write_manifest(clips, folder / "manifest.parquet")) / "manifest.parquet"
 
 
+def _left_alone(dataset: Path) -> Iterator[Path]:
+    """``dataset``, which tests in other processes copy and compare. So no test may write to it, however briefly."""
+
+    def changed_at() -> dict[Path, int]:
+        return {path: path.stat().st_mtime_ns for path in (dataset, *dataset.rglob("*"))}
+
+    before = changed_at()
+    yield dataset
+    assert changed_at() == before, "a test wrote to a shared dataset; give it a copy"
+
+
 @pytest.fixture(scope="session")
-def undisturbed(manifest: Path, once: Once) -> Path:
+def undisturbed(manifest: Path, once: Once) -> Iterator[Path]:
     """The dataset of ``manifest`` as a run that nothing happened to writes it."""
-    return once("undisturbed", lambda folder: curate(manifest, folder / "dataset")) / "dataset"
+    yield from _left_alone(once("undisturbed", lambda folder: curate(manifest, folder / "dataset")) / "dataset")
 
 
 @pytest.fixture(scope="session")
-def bare(manifest: Path, once: Once) -> Path:
+def bare(manifest: Path, once: Once) -> Iterator[Path]:
     """The same without flow and face tokens, for tests that are about neither."""
-    return once("bare", lambda folder: curate(manifest, folder, *BARE))
+    yield from _left_alone(once("bare", lambda folder: curate(manifest, folder, *BARE)))
