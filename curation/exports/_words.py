@@ -13,7 +13,7 @@ from faceloom.errors import UserError
 from faceloom.shards._measures import find_measure, read_part
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
-__all__ = ["Transcript", "Word", "prompt", "shared_audio", "transcripts"]
+__all__ = ["Transcript", "Word", "prompt", "shared_audio", "tells_speech", "transcripts"]
 
 _MEASURE = "transcript"
 _CODES = (
@@ -33,6 +33,7 @@ _LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _CODES.split())
 """English names by Whisper's codes."""
 _DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff02]')
 _BRACKETS = re.compile(r"[<>\[\]]")
+_SPEECH = re.compile(r'The person says[^:]*: "|<d>|No one speaks\.')
 _H3_LATER_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
 
 
@@ -105,6 +106,11 @@ def prompt(convention: str | None, caption: str, said: Transcript | None) -> str
     # In a caption with H3's three fields, speech belongs to the first.
     at = found.start() if (found := _H3_LATER_FIELDS.search(caption)) else len(caption)
     return f"{_joined(caption[:at].rstrip(), speech)} {caption[at:]}".rstrip()
+
+
+def tells_speech(text: str) -> bool:
+    """Whether a prompt says what is spoken, or that nothing is."""
+    return _SPEECH.search(text) is not None
 
 
 def _line(text: str) -> str:

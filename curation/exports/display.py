@@ -8,6 +8,8 @@ from itertools import islice
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation.exports._audio_notes import audio_notes
+from faceloom.curation.exports._words import tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
@@ -22,11 +24,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     reasons: Counter[str] = Counter()
     sizes: Counter[tuple[int, int]] = Counter()
     failed: list[dict[str, str]] = []
+    with_words = 0
     for table in outcomes:
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
+        rows = table.filter(pc.equal(table["outcome"], "exported"))
+        if plan.target.speech is not None:
+            with_words += sum(map(tells_speech, rows["caption"].to_pylist()))
         if plan.shapes is not None:
-            rows = table.filter(pc.equal(table["outcome"], "exported"))
             sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
     fps, frames = plan.target.fps, plan.record.frames
@@ -55,6 +60,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         if arguments:
             yield f"for the trainer: {arguments}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
+        yield from audio_notes(plan, counts["exported"], with_words)
 
 
 def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:

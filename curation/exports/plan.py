@@ -13,6 +13,7 @@ from pydantic import Field
 
 from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import recorded_config
+from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
@@ -104,12 +105,14 @@ class ExportPlan:
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
         """The kept clips of each part that is not done. Raises :class:`UserError` if the dataset is damaged."""
+        sound = recorded_config(DatasetRecord.load(self.dataset).config).sound
         for part in range(self.parts):
             if part not in self.done:
                 only = None if self.chosen is None else self.chosen[part]
                 clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
-                if self.target.hears and not self.record.other_voices:
-                    reasons = shared_audio(self.dataset, part)
+                if self.target.hears:
+                    reasons = unfit_audio(self.dataset, part, sound)
+                    reasons |= {} if self.record.other_voices else shared_audio(self.dataset, part)
                     clips = [replace(clip, unfit=reasons.get(clip.clip_id)) for clip in clips]
                 yield part, clips
 

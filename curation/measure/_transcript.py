@@ -88,7 +88,7 @@ class Transcription(Measure):
             more_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
             around = start_s - more_s, max(clip[1], around[1] + more_s)
         else:
-            audio = window.audio()
+            audio = None if other_voice(window._statistics) else window.audio()
             recording = None if audio is None else Recording.of(audio, start_s, self.loaded)
         if recording is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])

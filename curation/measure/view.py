@@ -1,8 +1,9 @@
 """What a measure sees of a window: frames, landmarks and audio."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import Any
 
 import av
@@ -28,6 +29,7 @@ class Window(ABC):
     fps: float
     length: int
     """The number of frames."""
+    _statistics: Mapping[str, float] = MappingProxyType({})
 
     def frames(self, per_s: float | None = 1.0) -> np.ndarray:
         """uint8 RGB ``[T, 480, 720, 3]``. Where the source is too narrow, the sides are black.

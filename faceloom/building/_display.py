@@ -67,6 +67,8 @@ def next_command(result: BuildResult, target: str | None, config: CurationConfig
     dataset = shlex.quote(str(result.dataset))
     if not result.samples:
         return f"faceloom status {dataset} --clips"
+    if target is not None and not result.exported:
+        return f"faceloom build FOOTAGE --for {target} --out NEW    (its audit page shows why clips do not suit this model)"
     if target is not None:
         return f"faceloom export-clips {shlex.quote(str(result.export))} --for {target} --check"
     stored = {FLOW_LAYER: config.flow.model != "none", TOKENS_LAYER: config.face.encoder == "siglip"}

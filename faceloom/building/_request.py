@@ -9,6 +9,7 @@ from typing import Any
 from faceloom.building._hardware import transcript_settings
 from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config, with_measures
+from faceloom.curation.exports._audio_rules import audio_limits, has_limits
 from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.cutting import later_by
@@ -26,9 +27,7 @@ from faceloom.storage.location import is_remote
 
 _LONGEST_S = 10.0
 """The longest clip that is looked for."""
-_SOUND_RULES = {"required": True, "min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2}
 _SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVERLAP_S}
-_MAX_OFFSET_MS, _MIN_SYNCNET_GAIN = 120, 3
 
 
 def quick_settings() -> dict[str, Any]:
@@ -102,8 +101,11 @@ class Request:
         """Default settings that compute what the trainer reads, and no more. Raises :class:`UserError` for a wrong target."""
         if self.target is None:
             usual = {"face": {"encoder": "siglip"}, **_every_second()}
-            if not load(CurationConfig, self.config, self.overrides, defaults=[usual]).character.each:
+            given = load(CurationConfig, self.config, self.overrides, defaults=[usual, {"sound": {"measure": True}}])
+            if not given.character.each:
                 del usual["measures"]  # with one person in the picture, nothing here needs to know who speaks
+            elif given.sound.measure and not has_limits(given.sound):
+                usual["sound"] = {"own_turns": True}  # for a later export: a sample alone is too short to judge sync
             return usual
         target = target_of(self.target, None)
         given = load(CurationConfig, self.config, self.overrides)
@@ -125,12 +127,9 @@ class Request:
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
         tree["window"] |= {"frames": analysed, "min_frames": analysed}
         if target.hears:
-            tree["sound"] = _SOUND_RULES | ({} if given.sound.fix_sync else {"max_offset_ms": _MAX_OFFSET_MS})
-            tree["sound"]["own_turns"] = True
+            tree["sound"] = {"required": True, "own_turns": True, **audio_limits(given.sound)}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(_SPEAKER_RULES)
-            if given.sound.syncnet:
-                tree["sound"]["min_sync_gain"] = _MIN_SYNCNET_GAIN
         if target.speech is not None:
             tree["measures"]["transcript"] = {}
             larger = transcript_settings(load(CurationConfig, self.config, self.overrides, defaults=[tree]))

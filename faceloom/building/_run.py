@@ -19,6 +19,7 @@ from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings, transcript_settings
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
+from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports import plan as exports
@@ -59,12 +60,15 @@ class Build:
     """One run of ``request``. Everything here raises :class:`UserError`, and the same request resumes afterwards."""
 
     def __init__(self, request: Request, console: Console) -> None:
+        request, self._transcripts = LateTranscripts.split_off(request)
         self._request = request
         self._console = console
         self._begun = request.begun_with()
         self._defaults = request.target_settings() if self._begun is None else self._begun
         self._config = request.settings(self._defaults)
         self._options = request.export_options(self._config)
+        if self._transcripts is not None:
+            self._transcripts.check(self._config)
         refuse_foreign(request.audit, _is_audit_page)
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
@@ -79,6 +83,8 @@ class Build:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
             shape += f"; {options.selection}" if options.selection else ""
             table.add_row("export", Text(f"{request.export}: {options.frames} frames for {request.target}{shape}"))
+        if self._transcripts is not None:
+            table.add_row("words", "the samples are transcribed before the export")
         self._console.print(table)
 
     def run(self) -> BuildResult:
@@ -86,6 +92,8 @@ class Build:
         request = self._request
         with self._listed() as manifest:
             self._curate(manifest)
+            if self._transcripts is not None:
+                self._transcripts.add(self._config, self._console, request.address)
             from faceloom.curation.audit.page.page import write_page
 
             with self._console.status("writing the audit page"), writing(request.dataset, "build", "build"):
@@ -150,7 +158,8 @@ class Build:
         if plan.finished:
             self._keep_manifest(plan)
             self._say(f"note: {note}" for note in plan_notes(plan, self._config))
-            self._say([f"nothing to do: all clips of {request.footage} are decided in {request.dataset}"])
+            work = "do" if request.target is None else "curate"
+            self._say([f"nothing to {work}: all clips of {request.footage} are decided in {request.dataset}"])
             return
         bring_to_node(weights(plan.config))
         connect(request.address)

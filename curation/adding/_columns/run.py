@@ -12,7 +12,7 @@ import ray
 
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.adding._columns.plan import MeasurePlan, plan_measure
-from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
+from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples, with_speakers
 from faceloom.curation.measure._own import Own, worker_device
 from faceloom.curation.workers import start_worker
 from faceloom.errors import UserError
@@ -118,9 +118,10 @@ class MeasureRunner(Runner[StoredSample, _Values]):
     def _engine(self) -> Engine[StoredSample, _Values]:
         plan, pool = self._plan, face_pool(self._plan.config)
         arguments = str(plan.dataset.absolute()), ray.put(plan.own), plan.config.storage, pool.recycle_mib
+        parts = stored_samples(plan.dataset, plan.base, plan.left)
         return self._one_pool(
             plan.record.name,
-            stored_samples(plan.dataset, plan.base, plan.left),
+            ((part, with_speakers(plan.dataset, part, samples)) for part, samples in parts),
             partial(start_worker, _MeasureWorker, pool, *arguments),
             "measure",
             pool.model_copy(update={"deadline_s": pool.deadline_s + plan.own.window_s}),

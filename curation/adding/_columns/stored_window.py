@@ -1,7 +1,7 @@
 """A stored sample as a measure sees it, and where its fields are."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -10,10 +10,12 @@ import numpy as np
 
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.sample_video import read_sound
+from faceloom.curation.ledger import read_fragments
+from faceloom.curation.measure._roles import LISTENING_COLUMN, OVERLAP_COLUMN
 from faceloom.curation.measure.view import SOUND_RATE, Window
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layer_plan import _base_files, _samples, begun
 from faceloom.shards.layer_work import whole_video
@@ -33,6 +35,8 @@ class StoredSample:
     clip_id: str
     entries: Mapping[str, Entry]
     tokens: Mapping[str, tuple[str, Entry]]
+    statistics: Mapping[str, float] = field(default_factory=dict)
+    """What curation has found out about who speaks, by ledger column."""
 
 
 def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> Iterator[tuple[int, list[StoredSample]]]:
@@ -56,11 +60,18 @@ def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> I
         yield part, samples
 
 
+def with_speakers(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
+    """The samples of ``part`` with their ``statistics``. A sample alone does not show that a neighbour speaks, too."""
+    (table,) = read_fragments([ledger_path(root, part)], ["clip_id", LISTENING_COLUMN, OVERLAP_COLUMN])
+    rows = {row["clip_id"]: {k: v for k, v in row.items() if k != "clip_id" and v} for row in table.to_pylist()}
+    return [replace(sample, statistics=rows.get(sample.clip_id, {})) for sample in samples]
+
+
 class StoredWindow(Window):
     """The sample's own frames, without those that only repeat the last one. Each field is read at its first use."""
 
     def __init__(self, root: Path, sample: StoredSample) -> None:
-        self._root, self._sample = root, sample
+        self._root, self._sample, self._statistics = root, sample, sample.statistics
         self._meta = self._read(sample.entries["meta.json"])
         self.fps, self.length = float(self._meta["fps"]), int(self._meta["n_valid"])
 

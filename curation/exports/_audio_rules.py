@@ -1,0 +1,53 @@
+"""What a model that trains on audio needs of a clip: speech from its own lips, in sync.
+
+``build --for`` makes these limits rules of curation. A plain build only measures, so its export applies them.
+"""
+
+from pathlib import Path
+
+from faceloom.curation.ledger import read_fragments
+from faceloom.curation.measure.sound import SoundConfig
+from faceloom.shards.dataset import ledger_path
+
+_LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
+_MIN_SYNCNET_GAIN = 3
+_REASONS = {
+    "no_speech": "has too little speech",
+    "still_lips": "has speech while the lips are still",
+    "voice": "has a voice that does not match the lips",
+    "out_of_sync": "has lips and audio out of sync",
+}
+
+
+def audio_limits(sound: SoundConfig) -> dict[str, float]:
+    """The limits by their keys in the section ``sound``, for a run with these settings."""
+    limits = _LIMITS | ({"min_sync_gain": _MIN_SYNCNET_GAIN} if sound.syncnet else {})
+    return {key: value for key, value in limits.items() if not (sound.fix_sync and key == "max_offset_ms")}
+
+
+def has_limits(sound: SoundConfig) -> bool:
+    """Whether curation judges the audio."""
+    return sound.required or any(getattr(sound, key) is not None for key in _LIMITS)
+
+
+def is_judged_later(sound: SoundConfig) -> bool:
+    """Whether curation measured each person's turns and left the judging to the export."""
+    return sound.own_turns and not has_limits(sound)
+
+
+def unfit_audio(dataset: Path, part: int, sound: SoundConfig) -> dict[str, str]:
+    """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
+    if not is_judged_later(sound):
+        return {}
+    limits, found = audio_limits(sound), {}
+    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *sound.statistics])
+    for row in table.to_pylist():
+        for limit in sound.limits:
+            value, threshold = row.get(limit.statistic), limits.get(limit.setting)
+            if value is None or threshold is None:
+                continue
+            value = abs(value) if limit.absolute else value
+            if value > threshold if limit.at_most else value < threshold:
+                found[row["clip_id"]] = _REASONS[limit.rule]
+                break
+    return found
