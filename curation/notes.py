@@ -14,7 +14,8 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if kept := kept_defaults(given, plan.config):
         yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(kept)}"
     if plan.additions is not None and plan.additions.refused:
-        yield f"{plan.out} leaves out {counted(plan.additions.refused, 'clip')} of {plan.manifest.path}, taken down earlier"
+        clips = counted(plan.additions.refused, "clip")
+        yield f"{plan.out} takes nothing more from {clips} of {plan.manifest.path}, taken down wholly or in part"
     if plan.finished:
         return
     if unused := plan.manifest.unused:

@@ -1,6 +1,7 @@
 """A dataset folder: the names of its files, and ``dataset.json``, the record that lists and identifies them."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -142,7 +143,7 @@ class DatasetRecord(SealedRecord):
         """Like :meth:`load`. Also raises :class:`UserError` if the dataset is not complete."""
         record = cls.load(root)
         if not record.complete:
-            raise UserError(f"{root} is not complete; run the same `faceloom curate` command again to finish it")
+            raise UserError(f"{root} is not complete; run the same `build` or `curate` command again to finish it")
         return record
 
     @classmethod
@@ -155,10 +156,14 @@ class DatasetRecord(SealedRecord):
         try:
             data = read_bytes(path)
         except OSError as error:
-            raise UserError(
-                f"no readable dataset at {root}: {path}: {error.strerror}; give the folder that `faceloom curate` wrote"
-            ) from None
-        record = cls.from_bytes(data, path, "delete it and run the same `faceloom curate` command again to rebuild it")
+            remedy = "give the folder that `faceloom curate` wrote, or the folder `dataset` of a build"
+            with suppress(OSError, UserError):
+                if isinstance(error, FileNotFoundError) and (root / "dataset" / name).is_file():
+                    remedy = f"it holds a build, so give {root / 'dataset'}"
+            raise UserError(f"no readable dataset at {root}: {path}: {error.strerror}; {remedy}") from None
+        record = cls.from_bytes(
+            data, path, "delete it and run the same `build` or `curate` command again to rebuild it"
+        )
         if not record.has_next:
             return record
         put_in_place(root, RECORD_NAME)

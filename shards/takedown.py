@@ -6,6 +6,7 @@ see :mod:`faceloom.shards.replacing`. Its receipt (:mod:`faceloom.shards.receipt
 
 import hashlib
 import json
+import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -24,6 +25,7 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._leases import taking_down
+from faceloom.shards._people_shown import Track, tracks_in
 from faceloom.shards._tracks import track_of
 from faceloom.shards.card import update_card
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
@@ -78,6 +80,14 @@ class Found:
     rows: pa.Table
     other_tracks: int = 0
     """How many tracks with samples stay in the sources that lose only some."""
+    tracks: tuple[Track, ...] = ()
+    """The tracks with samples, also those that stay, of the sources that were named or that lose a track."""
+    shares_audio: bool = False
+    """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
+
+    def loses(self, track: Track) -> bool:
+        """Whether ``track`` is to be removed."""
+        return bool(_equal(self.rows["track"], track.name).any())
 
     @property
     def clips(self) -> int:
@@ -115,6 +125,11 @@ class Found:
             "shards": self.shards,
             "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
+            "tracks": [
+                {"track": each.name, "source": "/".join(each.source), "place": each.place, "spans_s": each.spans}
+                | {"removed": self.loses(each)}
+                for each in self.tracks
+            ],
         }
 
 
@@ -176,6 +191,12 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     if request.same_person:
         missing += chosen.add_people(request.same_person, _relations(roots, records, strict=True))
     if missing and not done and not (unfinished and len(ledger)):
+        if near := _same_file_name(ledger, request.sources):
+            raise UserError(
+                f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; did you mean "
+                + " or ".join(f"--source {shlex.quote(key)}" for key in near)
+                + "?"
+            )
         of_tracks = "clip_id, track, " if request.tracks else ""
         query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
         raise UserError(
@@ -186,12 +207,17 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     chosen.add_copies(_relations(roots, records, strict=False))
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
-    others = chosen.other_tracks()
-    found = tuple(
-        Found(root, rows.filter(pc.field("root") == number), len(others.filter(pc.field("root") == number)))
-        for number, root in enumerate(roots)
+    others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
+    found = []
+    for number, root in enumerate(roots):
+        own = pc.field("root") == number
+        listed = named.filter(own)
+        sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
+        tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
+        found.append(Found(root, rows.filter(own), len(others.filter(own)), tracks, bool(len(beside.filter(own)))))
+    return Findings(
+        request, tuple(found), chosen.keys(request) | {key for receipt in done for key in receipt.keys}, done
     )
-    return Findings(request, found, chosen.keys(request) | {key for receipt in done for key in receipt.keys}, done)
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
@@ -339,6 +365,15 @@ class _Choice:
         rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
         return rows.group_by(rows.column_names).aggregate([])
 
+    def of_named_sources(self) -> pa.Table:
+        """All rows of the sources that were named, or that lose a track."""
+        return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
+
+    def staying_beside(self) -> pa.Table:
+        """The rows of the samples that stay in sources from which a person goes."""
+        losing = self._same_bytes((self.why != "") & (self.why != "licence"))
+        return self._ledger.filter(pa.array(losing & (self.why == "") & _kept(self._ledger)))
+
     def _single_tracks(self) -> npt.NDArray[np.bool_]:
         """The rows that go for their track, not for their clip. Those that went before have their keys already."""
         of_track = pc.is_valid(self._ledger["track"]).to_numpy()
@@ -367,6 +402,14 @@ class _Choice:
         """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
         known = pa.concat_tables([RELATIONS.empty_table(), *relations])
         return related(self._ledger, known)[column]
+
+
+def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
+    """A few source keys with the file name of one of ``names`` that is not a source's own."""
+    known = (ledger["source_key"], ledger["path"], _qualified(ledger, "source_key"))
+    files = {Path(name).name for name in names if not any(_equal(column, name).any() for column in known)}
+    keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
+    return [key for key in keys if key.rpartition("/")[2] in files][:5]
 
 
 def _relations(roots: Sequence[Path], records: Sequence[DatasetRecord], *, strict: bool) -> list[pa.Table]:

@@ -1,7 +1,10 @@
 """``faceloom takedown``: removes what came from a source, a person or a licence, and keeps it out."""
 
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -10,9 +13,13 @@ from faceloom.cli.options import AsJson, PlanOnly
 from faceloom.host._plural import counted
 from faceloom.storage.location import is_remote, location
 
+if TYPE_CHECKING:
+    from faceloom.shards.takedown import Found
+
 commands = typer.Typer()
 
 _SHOWN = 20
+_VOICE = "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
 _NOT_REACHED = (
     "the footage itself, and other manifests, lists and ledgers of pairs",
     "other exports; the command that made one removes the clips from it",
@@ -58,7 +65,9 @@ def takedown(
     tracks: Annotated[
         list[str] | None,
         typer.Option(
-            "--track", metavar="SAMPLE", help="Remove the person of this sample from its shot only. Repeatable."
+            "--track",
+            metavar="SAMPLE",
+            help="Remove the person of this sample from its shot only. Repeatable. --source NAME --plan lists the tracks.",
         ),
     ] = None,
 ) -> None:
@@ -92,13 +101,8 @@ def takedown(
                     console.print(f"  {source}", highlight=False, soft_wrap=True)
                 if len(each.sources) > _SHOWN:
                     console.print(f"  and {counted(len(each.sources) - _SHOWN, 'more source')}, which --json lists")
-                if each.other_tracks:
-                    console.print(
-                        f"  {counted(each.other_tracks, 'other track stays', 'other tracks stay')} in these sources, and may "
-                        f"show the same person; look at them: faceloom audit {each.root}",
-                        highlight=False,
-                        soft_wrap=True,
-                    )
+                for line in _track_lines(each, plan=plan):
+                    console.print(f"  {line}", highlight=False, soft_wrap=True)
                 for path in beside[each.root].paths:
                     console.print(f"  also covers {path}", highlight=False, soft_wrap=True)
         if not plan:
@@ -113,7 +117,7 @@ def takedown(
                     **each.as_json(),
                     "receipt": receipts.get(each.root),
                     "beside": [str(path) for path in beside[each.root].paths],
-                    "not_reached": _not_reached([each.root]),
+                    "not_reached": _not_reached([each]),
                 }
                 for each in findings.found
             ]
@@ -122,12 +126,40 @@ def takedown(
     lines = [*cleared, *(f"receipt: {root / receipt}" for root, receipt in receipts.items())]
     if not plan and not lines:
         lines.append("nothing to do: it was taken down before")
-    for line in [*lines, "remove these yourself:", *(f"  {place}" for place in _not_reached(datasets))]:
+    lines += ["remove these yourself:", *(f"  {place}" for place in _not_reached(findings.found))]
+    if plan:
+        lines.append("nothing was changed; to remove it, run the same command without --plan")
+    for line in lines:
         console.print(line, highlight=False, soft_wrap=True)
 
 
-def _not_reached(datasets: list[Path]) -> list[str]:
+def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
+    """Who else is in the sources, or how to name only one of the people in them."""
+    from faceloom.curation._time.words import clock
+
+    sources = Counter(track.source for track in found.tracks)
+    if found.other_tracks:
+        others = counted(found.other_tracks, "other track stays", "other tracks stay")
+        yield f"{others} in these sources, and may show the same person"
+    elif plan and max(sources.values(), default=0) > 1:
+        yield "a track is one person in one shot; to remove only some, name them in place of --source"
+    else:
+        return
+    for track in found.tracks[:_SHOWN]:
+        about = [track.source[1]] if len(sources) > 1 else []
+        about += [track.place, f"{clock(track.spans[0][0])} to {clock(track.spans[-1][1])}"]
+        about.append(counted(len(track.spans), "sample"))
+        fate = "" if not found.other_tracks else " (goes)" if found.loses(track) else " (stays)"
+        yield f"  --track {track.name}: {', '.join(filter(None, about))}{fate}"
+    if len(found.tracks) > _SHOWN:
+        yield f"  and {counted(len(found.tracks) - _SHOWN, 'more track')}, which --json lists"
+    source = shlex.quote(next(iter(sources))[1]) if len(sources) == 1 else "SOURCE"
+    yield f"to see who they are: faceloom inspect {shlex.quote(str(found.root))} {source} --by-id"
+
+
+def _not_reached(found: Sequence["Found"]) -> list[str]:
     versions = (
         "if the bucket keeps versions: all old versions under {0} and of the files next to it, including {0}/next"
     )
-    return [*(versions.format(root) for root in datasets if is_remote(root)), *_NOT_REACHED]
+    voice = [_VOICE] if any(each.shares_audio for each in found) else []
+    return [*voice, *(versions.format(each.root) for each in found if is_remote(each.root)), *_NOT_REACHED]

@@ -136,7 +136,7 @@ def test_a_damaged_record_of_an_addition_is_a_problem_and_no_error(tmp_path: Pat
     (out / NEXT_RECORD_NAME).write_text("{")
     assert [problem.message for problem in verify(out) if problem.file == NEXT_RECORD_NAME] == [
         f"{out / NEXT_RECORD_NAME} is damaged (JSONDecodeError: Expecting property name enclosed in double quotes: line 1 "
-        "column 2 (char 1)); delete it and run the same `faceloom curate` command again to rebuild it"
+        "column 2 (char 1)); delete it and run the same `build` or `curate` command again to rebuild it"
     ]
 
 

@@ -53,7 +53,7 @@ def test_another_schema_version_is_refused_with_both_numbers(dataset: Path, tmp_
 @pytest.mark.parametrize("content", [b"", b"[]", b"null", b"{", b"\xff\xfe", b'{"schema_version": 1, "checksum": ""}'])
 def test_anything_else_is_refused_by_path(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "dataset.json").write_bytes(content)
-    with pytest.raises(UserError, match=rf"{tmp_path}/dataset\.json.*delete it and run the same `faceloom curate`"):
+    with pytest.raises(UserError, match=rf"{tmp_path}/dataset\.json.*delete it and run the same `build` or `curate`"):
         DatasetRecord.load(tmp_path)
 
 

@@ -212,7 +212,7 @@ def test_an_unfinished_dataset_or_layer_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"layer 'latents' .* is not complete"):
         ShardedDataset(root, [MOMENTS])
     record.model_copy(update={"complete": False}).save(root)
-    with pytest.raises(UserError, match="is not complete; run the same `faceloom curate`"):
+    with pytest.raises(UserError, match="is not complete; run the same `build` or `curate`"):
         ShardedDataset(root, ["pose.npy"])
 
 

@@ -1,6 +1,7 @@
 """Copies, splits, takedowns and new thresholds on sources that show several people."""
 
 import hashlib
+import json
 from dataclasses import replace
 
 import numpy as np
@@ -28,6 +29,7 @@ from tests.shards.layered import add_latents
 from tests.shards.test_takedown import members, take, texts
 
 FACES = [(0.125, 0.25, 0.375, 0.75), (0.625, 0.25, 0.875, 0.75)]
+SIDES = ["left", "right"]
 
 
 def show(name, lanes=2, first=None, **fields):
@@ -184,6 +186,27 @@ def test_one_track_goes_without_a_trace_and_the_other_stays(tmp_path, run, lane)
         assert samples(shuffled) == samples(root) == ids(*left, *other)
     take([root], Request(tracks=(left[0].clip.clip_id,)))
     assert samples(root) == ids(*other)
+
+
+def test_a_user_learns_how_to_name_one_person_and_what_stays_of_them(tmp_path, run):
+    call = show("calls/call.mp4")
+    root = make(tmp_path / "dataset", call, show("other.mp4", 1))
+    left, right = (
+        f"--track {row.track}: {side}, 0:00.0 to 0:08.0, 2 samples" for row, side in zip(call, SIDES, strict=False)
+    )
+
+    assert f"it holds a build, so give {root}" in run("takedown", tmp_path, "--source", "call.mp4")[2]
+    assert "did you mean --source calls/call.mp4?" in run("takedown", root, "--source", "footage/call.mp4")[2]
+    assert "--track" not in run("takedown", root, "--source", "other.mp4", "--plan")[1]
+    told = run("takedown", root, "--source", "calls/call.mp4", "--plan")[1]
+    assert all(line in told for line in (left, right, f"inspect {root} calls/call.mp4", "nothing was changed"))
+    assert "voice" not in told
+
+    (answer,) = json.loads(run("takedown", root, "--track", call[1].track, "--plan", "--json")[1])
+    assert [(each["place"], each["removed"]) for each in answer["tracks"]] == [("left", False), ("right", True)]
+    told = run("takedown", root, "--track", call[1].track)[1]
+    assert all(line in told for line in (f"{left} (stays)", f"{right} (goes)", "the person's voice"))
+    assert "nothing was changed" not in told
 
 
 def test_new_thresholds_reach_the_stretches_and_the_card(tmp_path):
