@@ -183,7 +183,7 @@ def read_fragments(paths: Sequence[Path], columns: list[str] | None) -> Iterator
                 yield file.read(columns=columns, use_threads=False)
         except (pa.ArrowException, OSError) as error:
             raise UserError(
-                f"{fragment} cannot be read ({error}); delete it and run the same `faceloom curate` command again, "
+                f"{fragment} cannot be read ({error}); delete it and run the same `build` or `curate` command again, "
                 "which decides its clips again"
             ) from None
 

@@ -75,7 +75,7 @@ class Status:
         """The same as text, without the table of outcomes."""
         manifest = self.record.manifest
         of_base = [driver for driver in self.drivers if driver.holder.doing == "curate"]
-        state = "complete" if self.record.complete else "unfinished; the same `faceloom curate` command resumes it"
+        state = "complete" if self.record.complete else "unfinished; the same `build` or `curate` command resumes it"
         if any(driver.at_work for driver in of_base):
             state = "a driver is working on it"
         lines = [

@@ -72,7 +72,9 @@ class Join:
         """
         base, others = files.load_records(list(layers))
         if not base.complete:
-            raise UserError(f"{files.root} is not complete; run the same `faceloom curate` command again to finish it")
+            raise UserError(
+                f"{files.root} is not complete; run the same `build` or `curate` command again to finish it"
+            )
         for layer, record in others.items():
             if not record.complete:
                 raise unfinished(files.root, layer)

@@ -61,7 +61,9 @@ def finished_base(dataset: Path) -> DatasetRecord:
     """The record of the dataset. Raises :class:`UserError` if it is missing or unfinished."""
     base = DatasetRecord.load(dataset)
     if not base.complete:
-        raise UserError(f"{dataset} is unfinished; finish it first with the `faceloom curate` command that started it")
+        raise UserError(
+            f"{dataset} is unfinished; finish it first with the `build` or `curate` command that started it"
+        )
     return base
 
 

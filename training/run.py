@@ -6,6 +6,7 @@ same path.
 
 import copy
 import gc
+import shlex
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from functools import partial
@@ -134,6 +135,9 @@ class _Run:
                 dist.barrier()
                 _on_first_rank(world, partial(remove_folder, out / CHECKPOINTS))
                 metrics.say(_rehearsal.PASSED)
+            elif checkpoint is not None:
+                last = shlex.quote(str(checkpoint.path))
+                metrics.say(f"to make a model of it: faceloom export {last} --layout diffusers --out model")
         return True
 
     def _take_stage(

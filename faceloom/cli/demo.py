@@ -12,7 +12,7 @@ from faceloom import config
 from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
-from faceloom.cli.runs import encode
+from faceloom.cli.runs import _encode
 from faceloom.cli.train import train
 from faceloom.curation.manifest.adapters.table import DEMO, DEMO_MAN, Dataset
 from faceloom.errors import CheckFailed, UserError
@@ -146,7 +146,7 @@ def _make_dataset(
         ingest(source, out / "videos", manifest)
     build(footage=manifest, out=out, source=settings, overrides=curating)
     verify(dataset)
-    encode(dataset=dataset, source="demo", overrides=encoding)
+    _encode(dataset=dataset, source="demo", overrides=encoding)
 
 
 def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:

@@ -46,7 +46,10 @@ LogFile = Annotated[
     ),
 ]
 DatasetFolder = Annotated[
-    Path, typer.Argument(metavar="DATASET", parser=location, help="Folder or URL that `faceloom curate` wrote to.")
+    Path,
+    typer.Argument(
+        metavar="DATASET", parser=location, help="Folder or URL of a dataset, such as OUT/dataset of a build."
+    ),
 ]
 NewDataset = Annotated[
     Path,

@@ -129,6 +129,20 @@ def encode(
     log_file: LogFile = None,
 ) -> None:
     """Encode a dataset's videos, landmark drawings and reference frames into a layer of latents."""
+    if following := _encode(dataset, source, overrides, layer, plan, address, log_file):
+        text_console().print(f"next: {following}", highlight=False, soft_wrap=True)
+
+
+def _encode(
+    dataset: Path,
+    source: str | None,
+    overrides: list[str] | None,
+    layer: str = "latents",
+    plan: bool = False,
+    address: str | None = None,
+    log_file: Path | None = None,
+) -> str | None:
+    """Returns the command that trains on the layer; None for a plan."""
     from faceloom.landmarks.backend import load_backend
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
@@ -136,7 +150,7 @@ def encode(
     from faceloom.runtime.workers import idle_gpus_note
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.training.config import EncodeConfig
-    from faceloom.training.encoding.display import outcome_lines, plan_table, stand_in_note
+    from faceloom.training.encoding.display import next_command, outcome_lines, plan_table, stand_in_note
     from faceloom.training.encoding.ledger import read_outcomes
     from faceloom.training.encoding.plan import pool_size, prepare
     from faceloom.training.encoding.run import EncodeRunner
@@ -167,9 +181,10 @@ def encode(
             console.print(f"note: {idle}", highlight=False, soft_wrap=True)
         if plan:
             console.print(plan_table(prepared, resources, workers))
-            return
+            return None
         log = log_file or logs.default_file(dataset, f"encode.{layer}")
         with logs.log_file(log, command="encode", layer=layer), progress_display(console, "encoding") as report:
             EncodeRunner(prepared, workers, report).run()
     for line in outcome_lines(prepared, read_outcomes(dataset, layer, len(prepared.parts))):
         console.print(line, highlight=False, soft_wrap=True)
+    return next_command(prepared)

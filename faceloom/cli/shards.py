@@ -173,7 +173,7 @@ def shards_export(
         typer.Argument(
             metavar="DATASET",
             parser=location,
-            help="Folder or URL that `faceloom curate` wrote to. With --check: any folder or list for the trainer.",
+            help="Folder or URL of a dataset. With --check: any folder or list for the trainer.",
         ),
     ],
     trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS)],

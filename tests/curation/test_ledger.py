@@ -43,7 +43,7 @@ def test_a_torn_fragment_is_named_with_the_remedy(tmp_path: Path, size: int) -> 
     write_fragment(tmp_path, 1, DECISIONS, "run")
     torn = ledger_path(tmp_path, 1)
     torn.write_bytes(torn.read_bytes()[:size])
-    with pytest.raises(UserError, match=rf"{torn}.*delete it and run the same `faceloom curate` command again"):
+    with pytest.raises(UserError, match=rf"{torn}.*delete it and run the same `build` or `curate` command again"):
         read_ledger(tmp_path)
 
 

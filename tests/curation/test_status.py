@@ -48,7 +48,7 @@ def leave(dataset: Path, holder: Holder) -> None:
 
 def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: Path) -> None:
     first, blocks = status_of(dataset).lines()
-    assert first.endswith("2 of 6 clips decided, 1 sample; unfinished; the same `faceloom curate` command resumes it")
+    assert first.endswith("2 of 6 clips decided, 1 sample; unfinished; the same `build` or `curate` command resumes it")
     assert blocks == "blocks: 1 of 3 committed"
 
 

@@ -95,7 +95,7 @@ def survey(
             say(f"{rows.total:,} rows")
         if not rows.total:
             raise UserError(
-                f"the ledger of {dataset} has no rows yet; run the same `faceloom curate` command until it finishes a block"
+                f"the ledger of {dataset} has no rows yet; run the same `build` or `curate` command until it finishes a block"
             )
         sources = seen.finish()
         sample = SourceSample(len(sources), named)

@@ -1,0 +1,52 @@
+"""What follows a build: the command that it suggests, and transcripts for a later export."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from faceloom.building._display import next_command
+from faceloom.building._request import Request
+from faceloom.building._transcripts import LateTranscripts
+from faceloom.curation.config import CurationConfig
+from faceloom.errors import UserError
+from faceloom.training.config import EncodeConfig
+from faceloom.training.encoding import display
+from tests.curation.ledgers import decided, write_whole_dataset
+
+
+def test_an_empty_export_is_not_offered_for_checking(tmp_path):
+    def following(exported):
+        result = SimpleNamespace(dataset=tmp_path, export=tmp_path, samples=2, exported=exported)
+        return next_command(result, "ltx2", CurationConfig())
+
+    assert ("--check" in following(1), "--check" in following(0)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("codec", "encoder", "layer", "options"),
+    [
+        ("pixels", "siglip", "latents", " --config demo --set data.face_tokens=siglip"),
+        ("pixels", "patches", "latents", " --config demo"),
+        ("vae", "siglip", "latents-vae", " --set data.layer=latents-vae"),
+    ],
+)
+def test_encode_suggests_the_training_that_reads_its_layer(tmp_path, codec, encoder, layer, options):
+    config = EncodeConfig.model_validate({"codec": {"codec": codec}})
+    base, record = SimpleNamespace(config={"face": {"encoder": encoder}}), SimpleNamespace(layer=layer)
+    plan = SimpleNamespace(dataset=tmp_path, config=config, base=base, record=record)
+    assert display.next_command(plan) == f"faceloom train --data {tmp_path} --out run{options}"
+
+
+def test_only_an_existing_build_for_a_model_that_quotes_speech_is_transcribed_later(tmp_path):
+    overrides = ["run.face.workers=1", "measures.transcript.langauge=pt"]
+
+    def split(target):
+        return LateTranscripts.split_off(Request(tmp_path, tmp_path, target, overrides=overrides))
+
+    assert split("ltx2")[1] is None
+    write_whole_dataset(tmp_path / "dataset", [[decided(0)]])
+    assert [split(target)[1] for target in (None, "musubi", "diffsynth:s2v")] == [None] * 3
+    request, later = split("ltx2")
+    assert (request.overrides, later.overrides) == (overrides[:1], overrides[1:])
+    with pytest.raises(UserError, match="langauge"):
+        later.check(CurationConfig())
