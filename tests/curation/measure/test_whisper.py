@@ -32,8 +32,11 @@ def _threads():
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
+    return random_whisper(tmp_path_factory.mktemp("whisper"))
+
+
+def random_whisper(folder):
     """A random model whose tokens are single bytes."""
-    folder = tmp_path_factory.mktemp("whisper")
     letters = sorted(pre_tokenizers.ByteLevel.alphabet())
     tokenizer = Tokenizer(models.BPE({letter: at for at, letter in enumerate(letters)}, []))
     tokenizer.pre_tokenizer, tokenizer.decoder = pre_tokenizers.ByteLevel(add_prefix_space=False), decoders.ByteLevel()
