@@ -6,7 +6,7 @@ from typing import Any
 
 from faceloom.curation._stretches import LEFTOVER, LIMIT
 from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, declarations
 from faceloom.curation.rules.reasons import in_words
 from faceloom.shards._tracks import TAKEN_DOWN, TO_RECOMPUTE
 
@@ -68,12 +68,19 @@ _UNUSED = {
 }
 
 
-def label(outcome: str, rule: str | None) -> str:
-    """A few words for the time with this ``outcome`` by this ``rule`` or error. A user's own rule keeps its name."""
+def label(outcome: str, rule: str | None, config: CurationConfig | None = None) -> str:
+    """A few words for the time with this ``outcome`` by this ``rule`` or error.
+
+    A user's own rule keeps its name, unless ``config`` has its measure: then ``light_too_dark`` is "too dark (light)".
+    """
     if outcome == "failed":
         return "could not be processed"
     if outcome == "unknown":
         return "to be curated again"
+    for declared in declarations(config):
+        for limit in declared.limits:
+            if declared.column(limit.rule) == rule:
+                return f"{limit.rule.replace('_', ' ')} ({declared.name})"
     return LABELS.get(rule, rule) if rule else outcome
 
 

@@ -103,6 +103,7 @@ def test_a_build_does_not_go_on_without_it(built, run):
 
 def test_its_slider_moves_in_a_browser(built, visit):
     visit.open(built[0] / "audit.html")
+    assert "Dark (brightness)" in visit.page.locator(".reasons h3").all_inner_texts()
     slider = visit.page.locator("#card-measures-brightness-min_luma input[type=range]")
     slider.press("End")
     visit.wait_for("() => document.querySelector('.verdict .out .count').innerText.includes('1')")

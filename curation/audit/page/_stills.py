@@ -1,25 +1,18 @@
-"""Chooses the frames that the timelines show, and reads them from their sources.
+"""Chooses the frames that the timelines show, and reads each source once for them."""
 
-Each source is opened once, in a separate process and under a deadline, because some files crash the decoder.
-"""
-
-import os
 import time
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
-from pathlib import Path
 from typing import Any
 
 import cv2
 import numpy as np
 
-from faceloom.curation.footage.video import FrameReader, VideoError, probe
-from faceloom.host.machine import cores
-from faceloom.runtime.subprocesses import apart
-from faceloom.storage.location import is_remote, location
+from faceloom.curation.audit.page._sources import note_of, read_apart
+from faceloom.curation.footage.video import FrameReader, probe
 
 _LONGEST_PX = 400
 _QUALITY = 65
@@ -68,23 +61,11 @@ def fair_parts(wanted: Sequence[int], most: int) -> list[int]:
     return [parts[at] for at in range(len(wanted))]
 
 
-def unreadable(path: str) -> str:
-    """Why no frame can be read from ``path``; "" if that is worth a try."""
-    if is_remote(location(path)):
-        return "the source is remote, and only local sources have frames"
-    return "" if Path(path).is_file() else "the source file no longer exists"
-
-
 def read_stills(asked: Sequence[tuple[str, Sequence[float]]], patience_s: float) -> Iterator[Stills]:
     """For each path, the frames at its ascending times, as many as take ``patience_s``. A bad source raises nothing."""
     items = [(path, times_s, patience_s) for path, times_s in asked]
-    for stills in apart(_read, items, cores(), patience_s + _GRACE_S, _start):
-        yield stills or Stills(note="its decoder crashed or hung")
-
-
-def _start() -> None:
-    # FFmpeg writes to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    for stills in read_apart(_read, items, patience_s + _GRACE_S):
+        yield Stills(note=stills) if isinstance(stills, str) else stills
 
 
 def _read(asked: tuple[str, Sequence[float], float]) -> Stills:
@@ -98,17 +79,16 @@ def _read(asked: tuple[str, Sequence[float], float]) -> Stills:
         seeks = np.flatnonzero((np.diff(wanted_s) > _SEEK_S) & (probed.timed and not probed.joined)) + 1
         frames = chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks)))
         for time_s, frame in zip(wanted_s.tolist(), frames, strict=True):
-            pictures[time_s] = _jpeg(frame)
+            pictures[time_s] = small_jpeg(frame)
             if time.monotonic() > end:
                 return Stills(pictures)
-    except VideoError as error:
-        return Stills(pictures, str(error))
-    except Exception as error:  # a decoder may raise anything; the page then lacks only these frames
-        return Stills(pictures, f"{type(error).__name__}: {error}")
+    except Exception as error:  # the page then lacks only these frames
+        return Stills(pictures, note_of(error))
     return Stills(pictures, "" if len(wanted_s) == len(times_s) else "the source ends before this time")
 
 
-def _jpeg(frame: np.ndarray) -> bytes:
+def small_jpeg(frame: np.ndarray) -> bytes:
+    """A uint8 RGB ``frame[H, W, 3]``, scaled down for the page."""
     scale = min(1.0, _LONGEST_PX / max(frame.shape[:2]))
     size = [max(1, round(side * scale)) for side in frame.shape[1::-1]]
     small = cv2.cvtColor(cv2.resize(frame, size, interpolation=cv2.INTER_AREA), cv2.COLOR_RGB2BGR)

@@ -17,8 +17,10 @@ from faceloom.curation._batches import ROW, Fragments, joined, rows_in
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import SourceSurvey
+from faceloom.curation._time.table import source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
-from faceloom.curation.audit.page._timelines import SourceSample
+from faceloom.curation.audit.page._gallery import Gallery
+from faceloom.curation.audit.page._timelines import SourceSample, lost_samples
 from faceloom.curation.audit.page.contents import (
     _Charts,
     _Failures,
@@ -55,13 +57,16 @@ _FIRST_READ = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stag
 class Survey:
     """What a page needs of a ledger of ``rows`` rows, of which ``failed`` have failed.
 
-    ``contents`` is ready for the page. ``examples`` have their rows, with the column ``PART``.
+    ``contents`` is ready for the page. ``examples`` have their rows, with the column ``PART``; the rows ``withheld``
+    among them must not be shown from their sources. ``gallery`` has the rows of the opening's pictures.
     """
 
     rows: int
     failed: int
     contents: dict[str, Any]
     examples: list[tuple[Example, dict[str, Any]]]
+    withheld: set[int]
+    gallery: list[dict[str, Any]]
     account: Account
     sources: SourceSample
 
@@ -115,6 +120,7 @@ def survey(
         def stretches() -> Iterator[pa.Table]:
             for whole, table in rows_and_stretches(dataset, sources, counted()):
                 sample.add(whole)
+                rows.withhold(whole, table)
                 yield table
 
         account = account_of(stretches())
@@ -127,7 +133,8 @@ def survey(
             "composition": made_of.finish(_VALUES_SHOWN),
         }
     examples = [(example, rows.shown[example.row]) for example in rows.examples]
-    return Survey(rows.total, int(np.sum(outcome == FAILED)), contents, examples, account, sample)
+    failed = int(np.sum(outcome == FAILED))
+    return Survey(rows.total, failed, contents, examples, rows.withheld, rows.gallery.chosen(), account, sample)
 
 
 class _Rows:
@@ -138,6 +145,8 @@ class _Rows:
         self.total = self._otherwise = 0
         self.examples: list[Example] = []
         self.shown: dict[int, dict[str, Any]] = {}
+        self.withheld: set[int] = set()
+        self.gallery = Gallery(np.zeros(0, bool))
         self._datasets: dict[str, int] = {}
         self._names: list[str] = []
         self._columns: dict[str, list[npt.NDArray[Any]]] = {}
@@ -171,21 +180,33 @@ class _Rows:
         self._strata = stratify(positions[dataset], decisions, further, most_rows)
         self.examples = choose(decisions, review)
         self._example_rows = np.array(sorted(example.row for example in self.examples), np.int64)
-        self._chosen = np.unique(np.concatenate([self._example_rows, *(stratum.rows for stratum in self._strata)]))
+        self.gallery = Gallery(outcome == KEPT)
+        shown = self._example_rows, self.gallery.candidates
+        self._chosen = np.unique(np.concatenate([*shown, *(stratum.rows for stratum in self._strata)]))
         return outcome
 
     def take(self, batch: pa.Table) -> None:
         packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks"}
         taken = batch.select([name for name in batch.column_names if name in packed]).take(rows_in(batch, self._chosen))
         self._taken.append(taken)
+        self.gallery.take(batch)
         if len(examples := rows_in(batch, self._example_rows)):
             self.shown |= {row[ROW]: row for row in batch.take(examples).to_pylist()}
+
+    def withhold(self, whole: pa.Table, stretches: pa.Table) -> None:
+        """Note the examples among the rows of ``whole`` sources whose source has lost samples."""
+        examples = whole.filter(np.isin(whole[ROW].to_numpy(), self._example_rows))
+        if len(examples) and (lost := lost_samples(stretches, whole)).any():
+            gone = set(source_names(stretches.filter(lost)).dictionary.to_pylist())
+            named = zip(examples[ROW].to_pylist(), source_names(examples).to_pylist(), strict=True)
+            self.withheld |= {row for row, source in named if source in gone}
 
     def as_json(self) -> dict[str, Any]:
         taken = joined(self._taken)
         columns = statistic_columns(taken, self._config)
         strata = [replace(stratum, rows=np.searchsorted(self._chosen, stratum.rows)) for stratum in self._strata]
-        shown = np.searchsorted(self._chosen, [example.row for example in self.examples]).tolist()
+        pictured = [*(example.row for example in self.examples), *(row[ROW] for row in self.gallery.chosen())]
+        shown = np.searchsorted(self._chosen, pictured).tolist()
         needed = sorted(self._needed & columns.keys())
         return {
             "datasets": self._names,

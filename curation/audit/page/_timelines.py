@@ -1,4 +1,4 @@
-"""What the page shows of each source's time: the account, stretches and frames. ``assets/timelines.js`` draws it."""
+"""What the page shows of each source's time: the account, stretches and frames."""
 
 import base64
 import shlex
@@ -20,7 +20,8 @@ from faceloom.curation._time.sources import SOURCE
 from faceloom.curation._time.spans import Flags
 from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
 from faceloom.curation._time.words import label, reason
-from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills, unreadable
+from faceloom.curation.audit.page._sources import WITHHELD, unreadable
+from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills
 from faceloom.curation.audit.page.packing import pack_json
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
@@ -123,13 +124,14 @@ def timelines(
     pictures = _add_frames(sources[:named] if named else _pictured(sources), clips, say)
     sources.sort(key=lambda source: not source.frames)
     causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
-    listed, chunks = [], []
+    listed, chunks, examples = [], [], _Examples()
     for start in range(0, len(sources), _CHUNK):
         entries, drawn = zip(*(_packed(each, causes, config) for each in sources[start : start + _CHUNK]), strict=True)
         listed += entries
         chunks.append(pack_json(drawn))
+        examples.add(entries, drawn)
     return {
-        **_totals(account),
+        **_totals(account, examples, config),
         "listed": pack_json(listed),
         "chunk": _CHUNK,
         "chunks": chunks,
@@ -138,11 +140,34 @@ def timelines(
     }
 
 
-def _totals(account: Account) -> dict[str, Any]:
+class _Examples:
+    """The stretch that stands for each cause in the opening: the longest with a frame, or else the longest."""
+
+    def __init__(self) -> None:
+        self.by_cause: dict[int, dict[str, Any]] = {}
+        self._worth: dict[int, tuple[bool, float]] = {}
+
+    def add(self, entries: Sequence[list[Any]], drawn: Sequence[dict[str, Any]]) -> None:
+        """Consider the sources of which :func:`_packed` gave this."""
+        for (_, key, _), timeline in zip(entries, drawn, strict=True):
+            for stretch in timeline["stretches"]:
+                t0_s, t1_s, _, _, cause, *_, picture = stretch
+                if (worth := (picture is not None, t1_s - t0_s)) > self._worth.get(cause, (False, -1.0)):
+                    self._worth[cause] = worth
+                    self.by_cause[cause] = {"source": key, "note": timeline["note"], "stretch": stretch}
+
+
+def _totals(account: Account, examples: _Examples, config: CurationConfig) -> dict[str, Any]:
     totals = account.as_json()
-    for row in totals["spent"]:
-        row["label"] = label(row["outcome"], row["because"])
+    for at, row in enumerate(totals["spent"]):
+        row |= {"label": label(row["outcome"], row["because"], config), "example": examples.by_cause.get(at)}
     return totals
+
+
+def lost_samples(table: pa.Table, ledger: pa.Table) -> Flags:
+    """Which stretches of ``table``, which was made from ``ledger``, show that samples of their source were removed."""
+    gone = pc.is_in(table["rule"], pa.array([REMOVED, TAKEN_DOWN]))
+    return np.asarray(pc.or_(gone, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy(), bool)
 
 
 def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
@@ -159,12 +184,10 @@ def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:
         np.unique(source_numbers(ledger), return_index=True)[1]
     )
     paths = {(row["dataset"], row["source_key"]): row["path"] for row in names.to_pylist()}
-    # A frame shows everybody in it, also a person who was taken down.
-    gone = pc.is_in(table["rule"], pa.array([REMOVED, TAKEN_DOWN]))
-    is_gone = pc.or_(gone, pc.invert(pc.is_in(table["clip_id"], ledger["clip_id"]))).to_numpy()
+    is_gone = lost_samples(table, ledger)
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
-        note = "samples of this source were removed, perhaps by a takedown" if is_gone[start:stop].any() else ""
+        note = WITHHELD if is_gone[start:stop].any() else ""
         yield _Source(paths[first["dataset"], first["source_key"]], table.slice(start, stop - start), note)
 
 

@@ -10,6 +10,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation._time.words import label
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page.controls import control, settings_read
 from faceloom.curation.audit.page.histograms import Histogram, _Counting, round_step
@@ -46,10 +47,11 @@ class _Chart:
 
 
 def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
-    """The rules as JSON, each with its condition as a readable formula and the statistics that it reads."""
+    """The rules as JSON, each with its plain words, its condition as a readable formula, and the statistics that it reads."""
     return [
         made
         | {
+            "label": label("rejected", rule.name, config),
             "asks": f"{describe(rule.value)} {'≤' if rule.at_most else '≥'} {describe(rule.threshold)}",
             "reads": sorted(statistics_in(rule.value) | statistics_in(rule.threshold)),
         }

@@ -11,6 +11,8 @@ from typing import Any
 import faceloom
 from faceloom.curation._batches import PART
 from faceloom.curation.audit.explain import source_text
+from faceloom.curation.audit.page._gallery import kept_picture
+from faceloom.curation.audit.page._sources import WITHHELD
 from faceloom.curation.audit.page._survey import survey
 from faceloom.curation.audit.page._timelines import timelines
 from faceloom.curation.audit.page.contents import rule_texts
@@ -36,7 +38,8 @@ is_audit_page = is_page(_TITLE)
 _SCRIPTS = (
     *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
-    *("added.js", "composition.js", "timeline.js", "timelines.js", "page.js"),
+    *("added.js", "composition.js", "timeline.js", "timelines.js", "costs.js", "remaining.js"),
+    *("opening.js", "thresholds.js", "page.js"),
 )
 _TEXT_SHOWN = 400  # characters
 _CLIP = [field.name for field in fields(Clip)]
@@ -89,7 +92,8 @@ def write_page(
         "config": other_than_default(config),
         **found.contents,
         "time": timelines(dataset, record, found.account, found.sources, say),
-        "examples": _examples(dataset, found.examples, [*own_texts(config)], say),
+        "gallery": [kept_picture(dataset, row) for row in found.gallery],
+        "examples": _examples(dataset, found.examples, found.withheld, [*own_texts(config)], say),
     }
     page = render(contents)
     try:
@@ -98,7 +102,7 @@ def write_page(
         raise UserError(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
-    packed = contents["packed"]["rows"] - len(found.examples)
+    packed = contents["packed"]["rows"] - len(found.examples) - len(found.gallery)
     return Written(
         rows=found.rows,
         packed=packed,
@@ -128,6 +132,7 @@ def _written(dataset: Path) -> str:
 def _examples(
     dataset: Path,
     examples: Sequence[tuple[Example, Mapping[str, Any]]],
+    withheld: set[int],
     text_columns: Sequence[str],
     say: Callable[[str], None],
 ) -> list[dict[str, Any]]:
@@ -136,7 +141,7 @@ def _examples(
     said: dict[str, str] = {}
     for part in {row[PART] for row in rows}:
         said |= caption_texts(dataset, part, [row for row in rows if row[PART] == part])
-    lost = [row for row in rows if row["outcome"] != "kept"]
+    lost = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld]
     shown = [_rejected_part(row) for row in lost]
     from_sources = source_previews(
         shown,
@@ -146,6 +151,8 @@ def _examples(
     for number, (example, row) in enumerate(examples, 1):
         if row["outcome"] == "kept":
             preview = kept_preview(dataset, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
+        elif example.row in withheld:
+            preview = Preview(None, WITHHELD)
         else:
             preview = next(from_sources)
         texts = [[name, row[name][:_TEXT_SHOWN]] for name in text_columns if row.get(name) and name != WORDS_COLUMN]

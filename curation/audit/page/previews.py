@@ -1,9 +1,5 @@
-"""Makes small looping videos of clips with their landmarks: kept clips from their shard, others from their source.
+"""Makes small looping videos of clips with their landmarks: kept clips from their shard, others from their source."""
 
-Each source is decoded in a separate process and under a deadline, because some clips crash the decoder.
-"""
-
-import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -14,20 +10,18 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.footage.video import FrameReader, VideoError, in_span, probe, sample_indices
+from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
+from faceloom.curation.footage.video import FrameReader, in_span, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.errors import UserError
-from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Face, landmarker_file
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.runtime.subprocesses import apart
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
-from faceloom.storage.location import is_remote, location
 
 PREVIEW_HEIGHT = 160
 _WIDEST = 284
@@ -85,16 +79,12 @@ def source_previews(
         task_file, missing = landmarker_file("faceloom audit"), ""
     except UserError as error:
         task_file, missing = None, f"without landmarks: {error}"
-    present = [Path(clip.path).is_file() for clip in clips]
-    tried = [(clip, text_boxes.get(clip.clip_id)) for clip, here in zip(clips, present, strict=True) if here]
-    made = apart(_source_preview, tried, cores(), _DEADLINE_S, partial(_start, task_file))
-    for clip, here in zip(clips, present, strict=True):
-        if not here:
-            remote = is_remote(location(clip.path))
-            reason = "is remote, and only local sources have previews" if remote else "no longer exists"
-            yield Preview(None, f"{clip.path} {reason}")
-        elif (preview := next(made)) is None:
-            yield Preview(None, f"its decoder crashed, or took more than {_DEADLINE_S:g} s")
+    notes = [unreadable(clip.path, clip.path) for clip in clips]
+    tried = [(clip, text_boxes.get(clip.clip_id)) for clip, note in zip(clips, notes, strict=True) if not note]
+    made = read_apart(_source_preview, tried, _DEADLINE_S, partial(_start, task_file))
+    for note in notes:
+        if isinstance(preview := note or next(made), str):
+            yield Preview(None, preview)
         else:
             yield Preview(preview.video, preview.note or missing)
 
@@ -104,8 +94,6 @@ _finder: FaceFinder | None = None
 
 def _start(task_file: Path | None) -> None:
     global _finder  # a worker process has no other place to keep the model between clips
-    # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
-    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     # Tiles need no other file than the landmarker's.
     _finder = FaceFinder(task_file, CensusConfig(tiles=4)) if task_file else None
 
@@ -121,10 +109,8 @@ def _source_preview(asked: tuple[Clip, Sequence[float] | None]) -> Preview:
         first = max(0, (len(chosen) - _FRAMES) // 2)
         frames = FrameReader(probed).frames(chosen[first : first + _FRAMES])
         return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _FPS, _CRF))
-    except VideoError as error:
-        return Preview(None, str(error))
-    except Exception as error:  # a decoder or a model may raise anything; the page then lacks only this preview
-        return Preview(None, f"{type(error).__name__}: {error}")
+    except Exception as error:  # the page then lacks only this preview
+        return Preview(None, note_of(error))
 
 
 def _drawn(frames: Iterator[np.ndarray], text: np.ndarray) -> Iterator[np.ndarray]:

@@ -43,8 +43,7 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.curation.audit.page.histograms._LEAST_HELD", 20)
     monkeypatch.setattr("faceloom.curation.audit.page._timelines.MOST_STRETCHES", 200)
     monkeypatch.setattr("faceloom.curation.audit.page._timelines._HELD_TABLES", 2)
-    monkeypatch.setattr("faceloom.curation.audit.page._stills.apart", lambda work, items, *_: map(work, items))
-    monkeypatch.setattr("faceloom.curation.audit.page.previews.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.curation.audit.page._sources.apart", lambda work, items, *_: map(work, items))
 
 
 def spread(ledger):

@@ -1,7 +1,8 @@
 // A setting, with its number, its slider and the histograms of what it limits.
 class Card {
-  constructor(control, contents, state) {
+  constructor(control, contents, state, cost) {
     this.control = control;
+    this.cost = cost;
     this.state = state;
     this.charts = control.charts.map((i) => new Chart(contents.charts[i], control.path));
     const id = control.path.replaceAll(".", "-");
@@ -18,13 +19,26 @@ class Card {
     if (!charts.length && this.inputs.slider) charts.push(h("div", { class: "first" }, this.inputs.slider));
     const [first, ...more] = charts;
     this.element = h("article", { class: "card", id: `card-${id}` },
+      this.#costLine(rules),
       h("header", {},
         h("h3", {}, h("label", { for: id }, control.path.split(".").flatMap((word, i) => (i ? [h("wbr"), `.${word}`] : [word])))),
         this.inputs.field),
       h("p", { class: "rules" }, rules.length > 1 ? "rules " : "rule ", rules.flatMap((rule, i) => [i ? ", " : "", term(rule.name, rule.asks)])),
-      control.effect === "threshold" ? null : h("p", { class: "rules" }, control.why),
+      control.effect === "threshold" ? null : h("p", { class: "rules" }, term("affects what is measured", [capital(control.why), "After a change, the clips concerned must be measured again. The ledger cannot tell what becomes of them."], "span")),
       first,
       more.length ? h("details", {}, h("summary", {}, `${more.length} more ${more.length > 1 ? "statistics" : "statistic"} with this limit`), more) : null);
+  }
+
+  // What the setting's rules cost in the ledger, under the name of the costliest.
+  #costLine(rules) {
+    const { causes, seconds, personSeconds, rows, free } = this.cost, [first, ...more] = causes;
+    // A rule costs no footage where somebody else is kept meanwhile.
+    const lost = free ? (this.control.value === null ? "off" : "rejects nothing")
+      : seconds ? amount(seconds) : personSeconds ? `${amount(personSeconds)} of people` : `${whole.format(rows)} rejected`;
+    return h("p", { class: "cost" },
+      first ? swatch(first) : null,
+      h("span", { class: "label" }, capital((first ?? rules[0]).label), more.length ? h("span", { class: "unit" }, ` and ${more.length} more`) : null),
+      h("span", { class: free ? "number unit" : "number" }, lost));
   }
 
   #inputs(id) {
@@ -48,6 +62,12 @@ class Card {
       this.update(); // the configuration may refuse the values at the slider's ends
     } });
     return { field, slider };
+  }
+
+  // Scrolls to the card, and gives its slider the focus.
+  reach() {
+    this.element.scrollIntoView({ block: "center" });
+    (this.inputs.slider ?? this.inputs.field).focus({ preventScroll: true });
   }
 
   update() {

@@ -65,7 +65,7 @@ class Changes {
     for (const [name, rows] of found) {
       this.lists[name].items.replaceChildren(...rows.map((row) => {
         const rule = this.contents.rules[this.decider.then[row]];
-        return h("li", {}, h("span", { class: "source" }, this.texts.sources[row]), " ", h("code", {}, this.texts.clips[row]), rule ? h("span", { class: "why" }, ` ${rule.name}`) : null);
+        return h("li", {}, h("span", { class: "source" }, this.texts.sources[row]), " ", h("code", {}, this.texts.clips[row]), rule ? h("span", { class: "why" }, ` ${rule.label}`) : null);
       }));
       if (!rows.length) this.lists[name].items.append(h("li", { class: "nothing" }, changed ? "none" : "move a threshold"));
       if (rows.length === LISTED) this.lists[name].items.append(h("li", { class: "nothing" }, `only the first ${LISTED} are listed`));

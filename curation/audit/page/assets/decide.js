@@ -31,6 +31,8 @@ class Decider {
     this.wasKept = new Uint8Array(this.rows);
     for (const { start: from, stop, now } of this.strata) this.wasKept.fill(now === this.outcomes.KEPT ? 1 : 0, from, stop);
     this.examplesKept.forEach((kept, k) => { this.wasKept[this.firstExample + k] = kept ? 1 : 0; });
+    this.firstPicture = this.firstExample + contents.examples.length;
+    this.wasKept.fill(1, this.firstPicture);
     this.then = new Uint8Array(this.rows);
   }
 

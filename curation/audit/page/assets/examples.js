@@ -12,7 +12,7 @@ class Examples {
       h("p", { class: "intro" }, "Kept clips are shown from their samples. For each rule, the rejected clip nearest to its threshold and some random ones are shown from their sources."),
       this.cards.length ? reviews.element : null,
       h("div", { class: "groups" }, [...groups].map(([rule, cards]) => h("section", {},
-        rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, "rejected by ", term(contents.rules[rule].name, [contents.rules[rule].asks, ...contents.rules[rule].reads.map(meanings)])),
+        rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, [contents.rules[rule].asks, ...contents.rules[rule].reads.map(meanings)])),
         h("div", { class: "row" }, cards.map(({ element }) => element))))));
     this.#pauseAll(this.paused);
     const watcher = new IntersectionObserver((entries) => entries.forEach(({ target, isIntersecting }) => {
@@ -75,7 +75,7 @@ class Examples {
     this.cards.forEach((card, k) => {
       const then = this.decider.then[this.decider.firstExample + k];
       const kept = this.decider.examplesKept[k];
-      const text = kept && then < KEPT ? `would be rejected: ${rules[then].name}` : !kept && then === WOULD_PASS ? "would pass" : !kept && then === UNKNOWN ? "undecided" : "";
+      const text = kept && then < KEPT ? `would be rejected: ${rules[then].label}` : !kept && then === WOULD_PASS ? "would pass" : !kept && then === UNKNOWN ? "undecided" : "";
       card.then.textContent = text;
       card.element.classList.toggle("moves", text !== "");
     });

@@ -1,12 +1,21 @@
-// One row per rule, in order of cost: how many clips remain, and how many the rule rejects before and after the changes.
+// One row per rule, in the order in which they are applied: how many clips remain, and how many the rule rejects before and after
+// the changes. Rules that cost nothing share one row until it is opened, so that no row appears while a slider moves.
 class Funnel {
-  constructor(contents, decider, meanings) {
+  constructor(contents, decider, meanings, costs) {
     this.decider = decider;
     const { KEPT, WOULD_PASS, UNKNOWN, OTHER_RULE, FAILED } = decider.outcomes;
     const rows = contents.rules.map((rule, i) => ({
       outcome: [i],
-      name: term(rule.name, [rule.asks, ...rule.reads.map(meanings)]),
+      rule: rule.name,
+      folded: costs.ofRules([i]).free,
+      name: term(rule.label, [`${rule.name}: ${rule.asks}`, ...rule.reads.map(meanings)], "span"),
     }));
+    const folded = rows.filter((row) => row.folded);
+    this.fold = h("button", { type: "button", class: "fold", "aria-expanded": "false", onclick: () => {
+      this.fold.setAttribute("aria-expanded", this.fold.ariaExpanded !== "true");
+      this.update(this.chosen);
+    } }, `${folded.length} ${folded.length < rows.length ? "other " : ""}${noun(folded.length, "rule")}`);
+    if (folded.length) rows.push({ outcome: folded.flatMap(({ outcome }) => outcome), name: this.fold, sum: true });
     const last = [
       { outcome: [OTHER_RULE], name: "rule of another version", optional: true },
       { outcome: [FAILED], name: term("failed", "An error occurred before any rule could decide. No threshold changes that.", "span") },
@@ -18,21 +27,24 @@ class Funnel {
       row.left = svg("rect", { class: "left", height: 10 });
       row.lost = svg("rect", { class: row.kind ?? "lost", height: 10 });
       row.cells = [h("td", { class: "number" }), h("td", { class: "number" }), h("td", { class: "number change" })];
-      row.element = h("tr", { class: row.kind },
+      row.element = h("tr", { class: row.sum ? "sum" : row.kind, "data-rule": row.rule },
         h("th", { scope: "row" }, row.name),
         h("td", { class: "bar" }, svg("svg", { viewBox: "0 0 100 10", preserveAspectRatio: "none", "aria-hidden": "true" }, row.left, row.lost)),
         row.cells);
     }
     this.element = h("table", { class: "funnel" },
-      h("caption", {}, "Rules in order of cost. The first that fails decides. The bars show the remaining clips, and those that the rule rejects."),
-      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "rejected by"), h("td", { class: "bar" }), ["before", "after", "change"].map((name) => h("th", { scope: "col", class: "number" }, name)))),
+      h("caption", {}, "Rules in the order in which they are applied; the first that fails decides. The bars show the remaining clips, and those that the rule rejects."),
+      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "clips rejected by"), h("td", { class: "bar" }), ["before", "after", "change"].map((name) => h("th", { scope: "col", class: "number" }, name)))),
       h("tbody", {}, this.rows.map(({ element }) => element)));
   }
 
   update(chosen) {
+    this.chosen = chosen;
+    const open = this.fold.ariaExpanded === "true";
     const all = this.decider.countNow(() => true, chosen) || 1;
     let left = all;
-    for (const { outcome, kind, cells, left: rest, lost, element } of this.rows) {
+    for (const { outcome, kind, folded, sum, cells, left: rest, lost, element } of this.rows) {
+      element.hidden = Boolean(folded) && !open;
       const meets = (found) => outcome.includes(found);
       const now = this.decider.countNow(meets, chosen);
       const then = this.decider.count(() => true, meets, chosen);
@@ -48,7 +60,7 @@ class Funnel {
       rest.setAttribute("width", kind ? 0 : share(start));
       lost.setAttribute("x", share(start));
       lost.setAttribute("width", share(then.count));
-      if (!kind) left -= then.count;
+      if (!kind && !element.hidden && !(sum && open)) left -= then.count;
     }
   }
 }

@@ -18,13 +18,18 @@ async function start() {
   if (contents.datasets.length < 2) datasets.hidden = true;
   const chosen = (stratum) => !stratum.further && (datasets.value === "" || stratum.dataset === Number(datasets.value));
 
-  const verdict = new Verdict(contents, decider, state, datasets);
-  const funnel = new Funnel(contents, decider, meanings);
-  const cards = contents.controls.map((control) => new Card(control, contents, state));
+  const costs = new Costs(contents, decider);
+  const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), costs.causes);
+  await timelines.show(0);
+  const remaining = new Remaining(contents, decider, timelines);
+  await remaining.read();
+  const verdict = new Verdict(decider, state, datasets, remaining);
+  const funnel = new Funnel(contents, decider, meanings, costs);
+  const thresholds = new Thresholds(contents, state, costs);
+  const opening = new Opening(contents, decider, costs, { timelines, thresholds, remaining });
   const changes = new Changes(contents, decider, state);
   const examples = new Examples(contents, decider, meanings, new Reviews(contents));
   const added = contents.added && await addedSection(contents.added, examples);
-  const time = contents.time && await timeSection(contents.time);
   const perDataset = new Datasets(contents, decider);
   const onCards = new Set(contents.controls.flatMap((control) => control.charts));
   const others = contents.charts.filter((_, i) => !onCards.has(i)).map((data) => new Chart(data));
@@ -37,22 +42,19 @@ async function start() {
     : null;
 
   place.replaceChildren(
-    heading(contents, decider),
+    heading(contents),
     h("main", { id: "main", tabindex: "-1" },
-      time,
+      opening.element,
+      timelines.element,
       h("section", { class: "what-if" },
         h("h2", {}, "Thresholds"),
-        h("p", { class: "intro" }, "Move a threshold, and the page decides every clip of the ledger again."),
+        h("p", { class: "intro" }, "Move a threshold, and the page decides every clip of the ledger again. The costliest come first. Footage that a looser threshold would add is not counted: that takes a new run."),
         h("p", { class: "legend" },
           h("span", { class: "kept" }, "kept"), h("span", { class: "others" }, "not kept"), h("span", { class: "limit" }, "threshold"), h("span", { class: "refused" }, "rejected range"),
           "Bar heights show the square root of the count."),
         sampled ? h("p", { class: "note" }, sampled) : null,
         verdict.element,
-        h("div", { class: "split" }, h("aside", {}, funnel.element), h("div", {},
-          h("div", { class: "cards" }, cards.filter(({ control }) => control.effect === "threshold").map(({ element }) => element)),
-          h("h3", { class: "second" }, "Thresholds that also affect what is measured"),
-          h("p", { class: "intro" }, "After a change here, the clips concerned must be measured again. The ledger cannot tell what becomes of them."),
-          h("div", { class: "cards" }, cards.filter(({ control }) => control.effect !== "threshold").map(({ element }) => element)))),
+        h("div", { class: "split" }, h("aside", {}, funnel.element), thresholds.element),
         changes.element),
       added,
       examples.element,
@@ -72,7 +74,8 @@ async function start() {
   function update() {
     const changed = state.changed().length > 0;
     decider.decide(state.settings, state.base);
-    cards.forEach((card) => card.update());
+    opening.update(changed);
+    thresholds.update();
     verdict.update(changed, chosen);
     funnel.update(chosen);
     changes.update(changed, chosen);

@@ -1,12 +1,12 @@
 // Tables of failures, licences and datasets, and the statistics that no setting limits.
 
 function failuresSection(contents) {
-  if (!contents.failures.length) return h("section", {}, h("h2", {}, "Failures"), h("p", { class: "nothing" }, "No clip failed."));
+  if (!contents.failures.length) return h("section", { class: "failures" }, h("h2", {}, "Failures"), h("p", { class: "nothing" }, "No clip failed."));
   const rows = contents.failures.map(({ stage, error, clips, told }) => [
     h("code", {}, error ?? "–"), stage ?? "–", whole.format(clips),
     h("ul", {}, told.map(({ source, message }) => h("li", {}, h("span", { class: "source" }, source), " ", h("span", { class: "message" }, message ?? "")))),
   ]);
-  return h("section", {}, h("h2", {}, "Failures by cause"),
+  return h("section", { class: "failures" }, h("h2", {}, "Failures by cause"),
     table([{ text: "error" }, { text: "stage" }, { text: "clips", number: true }, { text: "examples" }], rows, { label: "Failures by cause" }));
 }
 

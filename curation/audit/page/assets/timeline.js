@@ -16,14 +16,28 @@ function amount(seconds, total = seconds) {
   return `${(seconds / size).toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits })} ${unit}`;
 }
 
+// A stretch as _timelines.py packed it. `cause` and `clip` are positions.
+function stretchOf([t0, t1, line, lane, cause, why, clip, sample, estimated, face, at, picture]) {
+  return { t0, t1, line, lane, cause, why, clip, sample, estimated, face, at, picture };
+}
+
+// The frame of a stretch that has one of the `pictures`, with a box where its person's face usually is.
+function frameOf({ face, at, picture }, pictures) {
+  const box = face && h("span", { class: "face" });
+  if (box) Object.assign(box.style, { left: `${face[0] / 10}%`, top: `${face[1] / 10}%`, width: `${(face[2] - face[0]) / 10}%`, height: `${(face[3] - face[1]) / 10}%` });
+  const image = h("img", { src: `data:image/jpeg;base64,${pictures[picture]}`, alt: `The frame at ${clock(at)}` });
+  const frame = h("span", { class: "frame" }, image, box, h("span", { class: "at" }, clock(at)));
+  image.addEventListener("load", () => frame.style.setProperty("--shape", image.naturalWidth / image.naturalHeight));
+  return frame;
+}
+
 class Timeline {
   // `source` is an entry of the list, and `drawn` what _timelines.py packed for it. `choose` is told what the user chooses.
   constructor(source, drawn, causes, choose) {
     this.source = source;
     this.note = drawn.note;
     this.choose = choose;
-    this.stretches = drawn.stretches.map(([t0, t1, line, lane, cause, why, clip, sample, estimated, face, at, picture]) =>
-      ({ t0, t1, line, lane, cause: causes[cause], why, clip: drawn.clips[clip], sample, estimated, face, at, picture }));
+    this.stretches = drawn.stretches.map(stretchOf).map((stretch) => ({ ...stretch, cause: causes[stretch.cause], clip: drawn.clips[stretch.clip] }));
     this.start = this.stretches[0].t0;
     this.length = this.stretches.reduce((end, { t1 }) => Math.max(end, t1), 0) - this.start;
     this.lines = this.stretches.reduce((most, { line }) => Math.max(most, line), 0) + 1;

@@ -46,8 +46,9 @@ def number(text: str) -> int:
 
 def funnel(visit: Visit) -> dict[str, tuple[int, int]]:
     """Now and then of every row of the page's funnel."""
-    rows = visit.page.locator(".funnel tbody tr").evaluate_all(
-        "rows => rows.map(row => [row.children[0].textContent, row.children[2].textContent, row.children[3].textContent])"
+    rows = visit.page.locator(".funnel tbody tr:not(.sum)").evaluate_all(
+        """rows => rows.map(({ dataset, children: [name, , now, then] }) =>
+            [dataset.rule ?? name.textContent, now.textContent, then.textContent])"""
     )
     return {name: (number(now), number(then)) for name, now, then in rows}
 
@@ -158,6 +159,7 @@ def test_settings_of_the_ledger_that_differ_from_the_defaults_stay_in_the_config
 def test_reset_undoes_every_change_and_the_address_keeps_them_until_then(visit: Visit, page: Path, dataset: Path):
     visit.open(page)
     visit.page.locator("#motion-max_yaw_deg").fill("10")
+    visit.page.locator(".folded > summary").click()
     visit.page.locator("#motion-mode").select_option("all")
     visit.page.wait_for_url("**#motion.max_yaw_deg=10&motion.mode=all")
     visit.page.reload()
@@ -187,6 +189,7 @@ def test_a_number_that_the_configuration_refuses_is_marked_and_not_taken(visit: 
 
 def test_a_slider_does_not_stay_where_the_configuration_refuses_it(visit: Visit, page: Path):
     visit.open(page)
+    visit.page.locator(".folded > summary").click()
     slider = visit.page.locator("#card-motion-min_head_range_deg input[type=range]")
     slider.fill("0")
     settle(visit)
@@ -308,9 +311,8 @@ def test_further_windows_are_samples_and_no_clips(visit: Visit, tmp_path: Path):
     visit.open(tmp_path / "audit.html", "motion.max_yaw_deg=20")
     result = what_if_of(root, overrides=["motion.max_yaw_deg=20"])
     assert_agrees(visit, result)
-    facts = dict(zip(*(visit.page.locator(f".facts {tag}").all_inner_texts() for tag in ("dt", "dd")), strict=True))
-    assert facts["clips"] == "400"
-    assert facts["samples"] == str(int(np.sum(result.before.outcome == 0)))
+    assert visit.page.locator(".facts").inner_text().startswith("400 clips: ")
+    assert f"in {np.sum(result.before.outcome == 0)} samples" in visit.page.locator(".figure.out").inner_text()
 
 
 def test_a_ledger_of_failures_only_is_shown_too(visit: Visit, tmp_path: Path):
@@ -320,6 +322,10 @@ def test_a_ledger_of_failures_only_is_shown_too(visit: Visit, tmp_path: Path):
     write_page(root, tmp_path / "audit.html")
     visit.open(tmp_path / "audit.html", "crop.max_upscale=1.1&motion.max_yaw_deg=3")
     assert_agrees(visit, what_if_of(root, overrides=["crop.max_upscale=1.1", "motion.max_yaw_deg=3"]))
+    assert visit.page.locator(".reasons h3").all_inner_texts() == ["Could not be processed"] * 2
+    assert visit.page.locator(".reasons .why").first.inner_text().endswith(".mp4: it is cut short")
+    assert "no samples" in visit.page.locator(".yield .empty").inner_text()
+    assert "NaN" not in visit.page.locator(".opening").inner_text()
 
 
 def test_the_command_writes_the_page_and_says_how_large_it_is(dataset: Path, tmp_path: Path, run: Run):
@@ -391,6 +397,9 @@ def test_of_a_large_ledger_it_decides_a_sample_and_says_so(visit: Visit, dataset
     assert 0 < error < 200
     assert abs(number(kept) - exact) < 2 * error
     assert "sample" in visit.page.locator(".what-if > .note").inner_text()
+    assert visit.page.locator(".after").inner_text() == (
+        f"Of this, your thresholds keep {kept} samples. Times and reasons here do not follow the sliders."
+    )
 
 
 def test_clips_are_reviewed_with_keys_and_saved_as_a_table(

@@ -24,7 +24,7 @@ NAME = "<img src=x onerror=alert(1)>'s talk.mp4"
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.curation.audit.page._stills.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.curation.audit.page._sources.apart", lambda work, items, *_: map(work, items))
 
 
 @pytest.fixture(scope="module")
@@ -71,13 +71,12 @@ def shown_s(page):
 
 def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, dataset):
     page = opened(visit, dataset)
-    assert [text.split("\n")[:2] for text in page.locator(".costs button:visible").all_inner_texts()] == [
-        ["kept", "16.0 s"],
-        ["head turned to the side", "18.0 s"],
-        ["still picture", "5.0 s"],
-        ["no face", "4.0 s"],
-        ["too short for another sample", "2.0 s"],
-        ["failed: EmptyFileError", "0.0 s"],
+    assert page.locator(".colours button").all_inner_texts() == [
+        *("kept", "head turned to the side", "still picture", "no face", "too short for another sample"),
+        "failed: EmptyFileError",
+    ]
+    assert page.locator(".figure strong, .reasons .lost strong").all_inner_texts() == [
+        *("45.0 s", "16.0 s", "18.0 s", "5.0 s", "4.0 s", "2.0 s", "length unknown")
     ]
     assert page.locator(".timeline .source").all_inner_texts() == [NAME, "gone.mp4", "empty.mp4"]
     click(page, 3, 1)
@@ -90,7 +89,7 @@ def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, datas
         [0.6, 0.4], abs=0.01
     )
     colours = "all => all.map(one => getComputedStyle(one).getPropertyValue('--colour'))"
-    kept, yaw, _, no_face, leftover, _ = page.locator(".costs .swatch").evaluate_all(colours)
+    kept, yaw, _, no_face, leftover, _ = page.locator(".colours .swatch").evaluate_all(colours)
     bars = page.locator(".track").first.locator("rect:not(.mark)")
     assert bars.evaluate_all(colours) == [kept, yaw, kept, no_face, yaw, leftover]
     assert len({kept, yaw, no_face, leftover}) == 4
@@ -109,8 +108,8 @@ def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, datas
     )
 
     page.get_by_label("count each person").check()
-    assert "34.0 s" in page.locator(".costs button", has_text="head turned").inner_text()
-    page.locator(".costs button", has_text="still picture").click()
+    assert "34.0 s" in page.locator(".reasons li", has_text="head turned").inner_text()
+    page.locator(".colours button", has_text="still picture").click()
     visit.wait_for("document.querySelectorAll('.timeline').length === 1")
     assert page.locator(".viewer .gone").inner_text() == "No frame: the source file no longer exists."
 
@@ -136,6 +135,17 @@ def test_a_source_that_lost_samples_has_no_frames_of_whoever_was_taken_down(visi
     page = opened(visit, tmp_path / "set")
     assert "perhaps by a takedown" in page.locator(".viewer .gone").inner_text()
     assert '"pictures":[]' in (tmp_path / "audit.html").read_text()
+
+
+def test_a_rejected_piece_of_such_a_source_has_no_preview(visit, talk, tmp_path):
+    pieces = replace(talk, t1_s=20.0), replace(talk, t0_s=20.0), replace(talk, source_key="other.mp4")
+    blocks = [show(pieces[0], (0, 0, 8, "kept"), (1, 0, 20, "taken_down"))]
+    write_whole_dataset(tmp_path / "set", blocks + [show(piece, (0, 20, 40, "yaw")) for piece in pieces[1:]])
+    page = opened(visit, tmp_path / "set")
+    rejected = page.locator(".example", has=page.locator(".why"))
+    assert "perhaps by a takedown" in rejected.filter(has_text=NAME).locator(".gone").inner_text()
+    assert rejected.filter(has_text="other.mp4").locator("video").count() == 1
+    assert page.locator(".reasons li:has(img) .tag").all_inner_texts() == ["other.mp4"]
 
 
 def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, tmp_path, monkeypatch):

@@ -1,0 +1,48 @@
+"""Reads pictures from sources, each in a separate process and under a deadline, because some files crash the decoder."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from faceloom.curation.footage.video import VideoError
+from faceloom.host.machine import cores
+from faceloom.runtime.subprocesses import apart
+from faceloom.storage.location import is_remote, location
+
+_ItemT = TypeVar("_ItemT")
+_ResultT = TypeVar("_ResultT")
+
+WITHHELD = "samples of this source were removed, perhaps by a takedown"
+"""Why a source has no pictures: a frame shows everybody in it, also a person who was taken down."""
+
+
+def unreadable(path: str, called: str = "the source file") -> str:
+    """Why no picture can be read from ``path``, which the sentence calls ``called``; "" if that is worth a try."""
+    if is_remote(location(path)):
+        return f"{called} is remote, and only local sources have pictures"
+    return "" if Path(path).is_file() else f"{called} no longer exists"
+
+
+def read_apart(
+    read: Callable[[_ItemT], _ResultT],
+    items: Sequence[_ItemT],
+    deadline_s: float,
+    start: Callable[[], None] | None = None,
+) -> Iterator[_ResultT | str]:
+    """``read(item)`` for each item in order, or why its process gave no answer. Each process calls ``start`` first."""
+    for result in apart(read, items, cores(), deadline_s, partial(_start, start)):
+        yield f"its decoder crashed, or took more than {deadline_s:g} s" if result is None else result
+
+
+def note_of(error: Exception) -> str:
+    """What the page says in place of a picture. A decoder or a model may raise anything."""
+    return str(error) if isinstance(error, VideoError) else f"{type(error).__name__}: {error}"
+
+
+def _start(then: Callable[[], None] | None) -> None:
+    # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    if then is not None:
+        then()

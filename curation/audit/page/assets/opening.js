@@ -1,0 +1,173 @@
+// The first screen: footage in and out, pictures of what was kept, and the costliest reasons with a frame each.
+
+const REASONS_PICTURED = 5, REASONS_LISTED = 6;
+
+// A link within the page. It is a button, because the page's address holds the settings.
+function link(text, onclick, name = null) {
+  return h("button", { type: "button", class: "link", onclick, "aria-label": name }, text);
+}
+
+// Scrolls to a section, and lets the keyboard go on from there.
+function goTo(section) {
+  const title = document.querySelector(`main > ${section} h2`);
+  title.tabIndex = -1;
+  title.focus({ preventScroll: true });
+  window.scrollBy(0, title.getBoundingClientRect().top - 16);
+}
+
+function howMany(number, one) {
+  return `${whole.format(number)} ${noun(number, one)}`;
+}
+
+// The name of a source, to lie on a picture of it.
+function nameTag(source) {
+  return h("span", { class: "tag", title: source }, h("bdi", {}, source.split("/").at(-1)));
+}
+
+function heading(contents) {
+  const sections = { Timelines: ".time", Thresholds: ".what-if", Examples: ".examples" };
+  return h("header", { class: "top" },
+    h("h1", {}, contents.name),
+    h("p", { class: "provenance" }, `Faceloom ${contents.version} audit · ledger of ${contents.written} UTC · `,
+      term(`run ${contents.fingerprint.slice(0, 12) || "–"}`, "Fingerprint of the configuration that the clips were curated with.", "span")),
+    h("nav", { "aria-label": "Sections" }, Object.entries(sections).map(([text, section]) => link(text, () => goTo(section)))));
+}
+
+class Opening {
+  constructor(contents, decider, costs, { timelines, thresholds, remaining }) {
+    Object.assign(this, { contents, time: contents.time, decider, causes: costs.causes, timelines, thresholds, remaining });
+    this.samples = decider.countNow((now) => now === decider.outcomes.KEPT, () => true);
+    this.after = h("p", { class: "after" });
+    this.tryOthers = link("Try other thresholds", () => goTo(".what-if"));
+    this.total = h("div", { class: "total", "aria-hidden": "true" });
+    this.counting = h("p", { class: "unit" });
+    this.reasons = h("div");
+    const each = h("input", { type: "checkbox", onchange: () => this.#account(each.checked ? "person_seconds" : "seconds") });
+    this.element = h("section", { class: "opening" },
+      this.#warnings().map((text) => h("p", { class: "note" }, text)),
+      h("div", { class: contents.gallery.length > 2 ? "yield" : "yield few" }, this.#figures(), this.#gallery()),
+      this.total,
+      h("header", {}, h("h2", {}, this.samples ? "Why the rest was not kept" : "Why nothing was kept"), this.counting,
+        h("label", { hidden: !this.causes.some((cost) => cost.person_seconds > cost.seconds + 0.01) }, each, " count each person")),
+      this.reasons);
+    this.#account("seconds");
+  }
+
+  #warnings() {
+    const { complete, clips, otherwise } = this.contents;
+    return [
+      !complete && `The run is not finished: ${whole.format(this.decider.countNow(() => true))} of ${whole.format(clips)} clips are decided so far.`,
+      otherwise && `This version's rules decide ${howMany(otherwise, "row")} differently from the ledger. “before” follows the ledger, “after” follows these rules.`,
+    ].filter(Boolean);
+  }
+
+  #figures() {
+    const { time, decider } = this, { KEPT, UNKNOWN, FAILED } = decider.outcomes;
+    const all = decider.countNow(() => true);
+    const [kept, unknown, failed] = [KEPT, UNKNOWN, FAILED].map((outcome) => decider.countNow((now) => now === outcome));
+    const part = (clips, word) => h("span", { title: percent.format(clips / all) }, `${whole.format(clips)} ${word}`);
+    const figure = (kind, number, word, ...more) =>
+      h("p", { class: `figure ${kind}` }, h("strong", {}, number), " ", h("span", { class: "word" }, word), h("small", {}, more));
+    const share = time.seconds ? `${percent.format(time.kept_seconds / time.seconds)} of it, in ` : "";
+    const guessed = `Kept time is estimated for ${howMany(time.estimated_samples, "sample")}, whose place the ledger does not record.`;
+    const unmeasured = time.clips_of_unknown_length;
+    return h("div", { class: "figures" },
+      figure("in", amount(time.seconds), "of footage", `in ${howMany(time.sources, "source")}`,
+        ...(unmeasured ? ["; ", term(`${howMany(unmeasured, "clip")} of unknown length`, "Clips that could not be opened add no time.", "span")] : [])),
+      figure("out", `${time.estimated_samples ? "≈ " : ""}${amount(time.kept_seconds, time.seconds)}`, "kept", `${share}${howMany(this.samples, "sample")}`,
+        ...(time.estimated_samples ? ["; ", term("estimated", guessed, "span")] : [])),
+      h("p", { class: "facts" }, `${howMany(all, "clip")}: `, part(kept, "kept"), ", ", part(all - kept - unknown - failed, "rejected"), ", ",
+        failed ? link(part(failed, "failed"), () => goTo(".failures")) : "0 failed", unknown ? [", ", part(unknown, "to be curated again")] : null),
+      this.after);
+  }
+
+  #gallery() {
+    const { gallery } = this.contents;
+    this.pictures = gallery.map(({ source, sample, picture, note }) => h("li", { title: `${source}, sample ${sample}` },
+      picture ? h("img", { src: `data:image/jpeg;base64,${picture}`, alt: "A frame of a kept sample" }) : h("p", { class: "gone" }, `No picture: ${note}`),
+      nameTag(source), h("span", { class: "then" })));
+    const list = h("ul", { class: gallery.length > 3 ? "gallery many" : "gallery" }, this.pictures);
+    list.style.setProperty("--across", gallery.length > 8 ? 5 : Math.min(gallery.length, 4));
+    const shown = gallery.some(({ picture }) => picture);
+    const which = gallery.length < this.samples ? `${gallery.length} random samples of ${whole.format(this.samples)}` : "Every sample";
+    return h("div", {},
+      h("header", {}, h("h2", {}, "What was kept"), shown ? h("p", { class: "unit" }, `${which}, cropped as stored`) : null),
+      shown ? list : h("p", { class: "empty" }, gallery.length ? `No pictures: ${gallery[0].note}` : "Nothing: this dataset has no samples."));
+  }
+
+  // Draws the costs in the order of `measure`: seconds, or person_seconds.
+  #account(measure) {
+    const causes = [...this.causes].sort((a, b) => (b.outcome === "kept") - (a.outcome === "kept") || b[measure] - a[measure]);
+    const total = causes.reduce((sum, cause) => sum + cause[measure], 0);
+    const lost = (cause) => (cause.outcome === "failed" && !cause.seconds ? ["length unknown", ""]
+      : [amount(cause[measure], this.time.seconds), percent.format(cause[measure] / (total || 1))]);
+    this.total.hidden = !total;
+    this.total.replaceChildren(...causes.filter((cause) => cause[measure]).map((cause) => {
+      const part = h("span", { class: cause.colour, title: `${cause.name}: ${lost(cause).join(", ")}` }, h("span", {}, cause.label));
+      part.style.flexGrow = 1000 * cause[measure] / total;
+      return part;
+    }));
+    const kept = causes.find(({ outcome }) => outcome === "kept"), reasons = causes.filter((cause) => cause !== kept);
+    this.counting.replaceChildren(...(measure === "seconds"
+      ? ["The costliest reasons first. Each ", term("second counts once", "A second is kept if anybody in it is kept. Otherwise it is split equally between the people who lose it.", "span"), "."]
+      : [`Each person's time counts in full: ${amount(kept?.[measure] ?? 0, this.time.seconds)} of ${amount(total, this.time.seconds)} are kept.`]));
+    if (!reasons.length) return this.reasons.replaceChildren(h("p", { class: "empty" }, "There is no rest: all footage is in samples."));
+
+    const first = reasons.slice(0, REASONS_PICTURED);
+    const frames = first.map(({ example }) => example && stretchOf(example.stretch));
+    const pictured = frames.some((stretch) => stretch && stretch.picture !== null);
+    const entries = reasons.slice(REASONS_PICTURED).map((cause, at) =>
+      h("button", { type: "button", hidden: at >= REASONS_LISTED, title: `${cause.because || cause.outcome}, in ${howMany(cause.sources, "source")}`, onclick: () => this.#where(cause) },
+        swatch(cause), h("span", { class: "label" }, cause.name), h("span", { class: "number unit" }, lost(cause).filter(Boolean).join(" · "))));
+    const note = first.find(({ example }) => example?.note)?.example.note;
+    this.reasons.replaceChildren(
+      h("ol", { class: "reasons" }, first.map((cause, at) => this.#reason(cause, frames[at], lost(cause), pictured))),
+      h("div", { class: "costs" }, entries, moreButton(entries)),
+      h("p", { class: "note", hidden: pictured || !note }, `No frames: ${note}.`));
+  }
+
+  // The card of a cause, with its example `stretch`. It has room for a frame only if some card is `pictured`.
+  #reason(cause, stretch, [time, share], pictured) {
+    const { outcome, because, label, example } = cause;
+    const card = outcome === "rejected" && this.thresholds.cardOf(because);
+    const [failure] = outcome === "failed" ? this.contents.failures.find(({ error }) => error === because)?.told ?? [] : [];
+    const [source, why] = failure ? [failure.source, failure.message ?? because] : [example?.source, stretch?.why];
+    const show = `Show ${howMany(cause.sources, "source")}`;
+    const framed = stretch && stretch.picture !== null;
+    const picture = framed
+      ? h("div", { class: "screen", onclick: () => this.#where(cause) }, frameOf(stretch, this.time.pictures), nameTag(source))
+      : h("p", { class: "screen" }, `No frame${example?.note ? `: ${example.note}.` : " on this page."}`);
+    // A number stays in one line with its unit, and a limit with its word.
+    const sentence = why && why !== label ? why.replace(/(?<=\d) (?=%|px|s\b|cm)|(?<=\(m..imum) /g, "\u00a0") : "";
+    return h("li", { class: cause.colour }, pictured ? picture : null,
+      h("div", { class: "about" },
+        h("p", { class: "lost" }, h("strong", {}, time), " ", share),
+        h("h3", { title: because }, capital(label)),
+        h("p", { class: "why", title: why }, source && !framed ? [h("bdi", { title: source }, source.split("/").at(-1)), sentence && ": "] : null, sentence),
+        h("p", { class: "links" },
+          link(show, () => this.#where(cause), `${show}: ${label}`),
+          card ? link("Adjust", () => card.reach(), `Adjust: ${label}`) : null)));
+  }
+
+  async #where(cause) {
+    this.timelines.search.value = "";
+    await this.timelines.choose(cause);
+    goTo(".time");
+  }
+
+  update(changed) {
+    const { decider } = this, { KEPT } = decider.outcomes;
+    this.pictures.forEach((picture, k) => {
+      const then = decider.then[decider.firstPicture + k];
+      picture.classList.toggle("moves", then !== KEPT);
+      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "to be curated again";
+    });
+    if (!changed) return this.after.replaceChildren(this.tryOthers);
+    const seconds = this.remaining.seconds();
+    const stay = decider.count(() => true, (then) => then === KEPT, () => true);
+    const samples = `${counted(stay)} ${noun(stay.count, "sample")}`;
+    this.after.replaceChildren(
+      h("strong", {}, `Of this, your thresholds keep ${seconds ? `${amount(seconds[1], this.time.seconds)} in ` : ""}${samples}.`),
+      ` ${seconds ? "The other figures" : "Times and reasons"} here do not follow the sliders.`);
+  }
+}
