@@ -1,6 +1,7 @@
 """The model files that a configuration needs, by the pool whose workers load them."""
 
 from faceloom.curation.config import CurationConfig, built_in, own_measures
+from faceloom.curation.measure._silhouettes import SEGMENTATION_FILE
 from faceloom.curation.measure.face_tokens import fetch_encoder
 from faceloom.curation.measure.faces import FULL_RANGE_FILE, MTCNN_FILES
 
@@ -21,6 +22,7 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
     """Like :func:`weights`, for the face pool."""
     return {
         **census_weights(config),
+        **_silhouette_weights(config),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
     }
@@ -34,6 +36,10 @@ def census_weights(config: CurationConfig) -> dict[str, str]:
         **({FULL_RANGE_FILE: "census.tiles"} if config.census.searches_squares else {}),
         **dict.fromkeys(mtcnn, "census.detector"),
     }
+
+
+def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
+    return {SEGMENTATION_FILE: "character.silhouettes"} if config.character.silhouettes else {}
 
 
 def flow_weights(config: CurationConfig) -> dict[str, str]:

@@ -1,12 +1,19 @@
 """Sentences about a run and its clips that several commands print."""
 
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
+import numpy as np
+import pyarrow.compute as pc
+
+from faceloom.curation._batches import Fragments
 from faceloom.curation.config import CurationConfig, kept_defaults
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.reasons import in_words
+from faceloom.curation.rules.redecide import StatisticColumns
 from faceloom.host._plural import counted
+from faceloom.shards.schema import HEIGHT
 
 
 def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
@@ -29,3 +36,22 @@ def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -
     if row["outcome"] == "failed":
         return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
     return in_words(row["rule"], row["value"], row["threshold"], config)
+
+
+def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
+    """How many samples show a smaller face than the rule on its size suggests, and what to set; None if none does."""
+    least, samples, small = config.character.min_face_window_share, 0, 0
+    for batch in Fragments(dataset).batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
+        kept = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
+        share = kept["face_height_px"] * kept["upscale"] / HEIGHT  # all that earlier releases stored
+        if "face_crop_share" in kept:
+            share = np.where(np.isnan(kept["face_crop_share"]), share, kept["face_crop_share"])
+        samples, small = samples + len(share), small + int((share < least - 1e-6).sum())
+    if not small:
+        return None
+    setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
+    return (
+        f"in {small} of {counted(samples, 'sample')}, the face fills less than {100 * least:g} % of the height, because "
+        f"character.min_face_window_share judges only the tightest crop; to avoid that, curate with --set {setting}, "
+        "or use faceloom build"
+    )

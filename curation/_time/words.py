@@ -35,6 +35,7 @@ LABELS = {
     "poster": "face on a poster or screen",
     "mirror": "mirror image",
     "other_face": "another person in every crop",
+    "other_body": "another person's body in the crop",
     "frozen": "still picture",
     "blurred": "blurred face",
     "identity": "person changes",

@@ -8,15 +8,16 @@ import numpy as np
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
-from faceloom.curation.measure._company import corners, crop_apart
-from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame
+from faceloom.curation.measure._company import corners, covered, crop_apart
+from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame, face_in
+from faceloom.curation.measure._silhouettes import SilhouetteFinder, between, lasting
 from faceloom.curation.measure.bars import BarFinder
 from faceloom.curation.measure.bystanders import bystanders
 from faceloom.curation.measure.character import Cast, _linked, face_height_px
-from faceloom.curation.measure.crop import CropWindow, head_boxes, outside_share
+from faceloom.curation.measure.crop import CropWindow, head_boxes
 from faceloom.curation.measure.faces import FaceFinder
 from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
-from faceloom.curation.model_files import census_weights
+from faceloom.curation.model_files import _silhouette_weights, census_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps.census import census_times
@@ -47,7 +48,7 @@ class Shapes:
     def models(self) -> dict[str, str]:
         """What :class:`Reframer` loads, as :func:`bring_to_node` takes it."""
         text = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
-        return {} if self.stored else census_weights(self.config) | text
+        return {} if self.stored else census_weights(self.config) | _silhouette_weights(self.config) | text
 
 
 def stored_frame(meta: dict[str, Any]) -> CropWindow:
@@ -58,13 +59,15 @@ def stored_frame(meta: dict[str, Any]) -> CropWindow:
 
 
 class Reframer:
-    """Keeps the networks loaded that find faces and text."""
+    """Keeps the networks loaded that find faces, silhouettes and text."""
 
     def __init__(self, shapes: Shapes) -> None:
         bring_to_node(shapes.models)
         self._wanted, self._config = shapes.wanted, shapes.config
         task_file = model_path("face_landmarker", "census")
         self._finder = FaceFinder(task_file, self._config.census, self._config.landmarks.runtime)
+        character = self._config.character
+        self._silhouettes = SilhouetteFinder(character) if character.silhouettes else None
         self._canonical = read_geometry(task_file)
         self._text = self._config.text.load("cpu") if shapes.limits_text else None
 
@@ -84,13 +87,17 @@ class Reframer:
         """
         config, size = self._config, (probed.width, probed.height)
         looks_s = census_times(probed.pts_s[shown], fps, config)
+        known = [landmark_box(each, *size) for each in points]
         reader, bars, faces = FrameReader(probed), BarFinder(), []
-        for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
+        beside: dict[int, list[Box]] = {}
+        for look, frame in enumerate(reader.frames(np.searchsorted(probed.pts_s, looks_s))):
             bars.add(frame)
             faces.append(self._finder.census(frame))
+            if self._silhouettes is not None:
+                found = self._silhouettes.beside(frame, [face.box for face in faces[look]])
+                beside.update(zip(map(id, faces[look]), found, strict=True))
         content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else bars.content())
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
-        known = [landmark_box(each, *size) for each in points]
         cast = _cast(looks_s, faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
@@ -99,15 +106,18 @@ class Reframer:
         face_px = float(np.median(face_height_px(points, *size)))
         subject = Subject(boxes, face_px, content, others["poster"] + others["mirror"])
         limits = config.crop.max_upscale, config.character.min_face_window_share
+        silhouettes = lasting({look: beside.get(id(face), ()) for look, face in enumerate(cast.main) if face}, content)
+        bodies = between(silhouettes, looks_s, looks_s[0], looks_s[-1])
         crop = crop_apart(
-            subject, others["person"], [], lambda each: choose_frame(each, self._wanted, *limits), limits[0]
+            subject, others["person"], [], lambda each: choose_frame(each, self._wanted, *limits), config.crop, bodies
         )
         seen = {kind: max(map(crop.part_inside, heads), default=0.0) for kind, heads in others.items()}
         if seen["person"]:
             return crop, "every crop of these sizes shows a second face"
         statistics = {
             "upscale": crop.upscale,
-            "outside_share": outside_share(boxes, (crop.x, crop.y, crop.w, crop.h)),
+            **face_in(crop, subject),
+            "silhouette_share": covered(crop, bodies),
             "poster_in_crop": seen["poster"],
             "mirror_in_crop": seen["mirror"],
         }

@@ -41,27 +41,40 @@ def crop_apart(
     large: Sequence[Box],
     small: Sequence[Box],
     choose: Callable[[Subject], CropWindow],
-    max_upscale: float,
+    limits: CropConfig,
+    bodies: Sequence[Box] = (),
 ) -> CropWindow:
     """What ``choose`` makes of ``subject`` without the ``large`` heads of others.
 
-    If that costs no bars and not too much enlargement, it also stays on its own side of the middle between two people,
-    which keeps shoulders out, and leaves out the ``small`` heads.
+    If that costs no bars, no part of the head and not too much enlargement, the crop also does these, in this order: it stays
+    on its own side of the middle between two people, which keeps shoulders out, and leaves out each of the ``bodies``, and
+    the ``small`` heads. A body that has none of the ``large`` heads is worth bars, if more than a face's area of it shows.
     """
-    needed = [*subject.avoid, *large]
-    plain = choose(replace(subject, avoid=needed))
+    avoid = [*subject.avoid, *large]
+    best = plain = choose(replace(subject, avoid=avoid))
     face = _extent(subject.boxes, subject.content)
     head = _extent(head_boxes(subject.boxes), subject.content)
     halves = [_beyond_middle(face, other) for other in large]
-    for wished in ([*halves, *small], halves, small):
-        if any(map(plain.part_inside, wished)):
-            crop = choose(replace(subject, avoid=[*needed, *wished]))
-            as_good = crop.pad_share <= plain.pad_share and crop.part_inside(head) >= plain.part_inside(head) - 0.02
-            if as_good and crop.upscale <= max_upscale and not any(map(crop.part_inside, [*needed, *wished])):
-                return crop
-        elif wished:
-            break
-    return plain
+    wishes = [(halves, False), *(([body], not any(body.holds(other.centre) for other in large)) for body in bodies)]
+    for wished, faceless in (*wishes, (small, False)):
+        if any(map(best.part_inside, wished)):
+            crop = choose(replace(subject, avoid=[*avoid, *wished]))
+            worth_bars = faceless and covered(best, wished) * best.w * best.h >= subject.face_px**2
+            if (
+                crop.pad_share > max(best.pad_share, limits.max_pad_share * worth_bars)
+                or crop.part_inside(head) < plain.part_inside(head) - 0.02
+                or crop.upscale > limits.max_upscale
+                or any(map(crop.part_inside, [*avoid, *wished]))
+            ):
+                continue
+            best = crop
+        avoid += wished
+    return best
+
+
+def covered(crop: CropWindow, bodies: Sequence[Box]) -> float:
+    """The share of ``crop`` that the boxes ``bodies`` cover."""
+    return min(1.0, sum(crop.part_inside(body) * body.area for body in bodies) / (crop.w * crop.h))
 
 
 def sample_crop(subject: Subject, clip_id: str, config: CropConfig, min_face_share: float) -> CropWindow:

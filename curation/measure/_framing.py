@@ -9,7 +9,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.curation.measure.crop import CropWindow, _inside, _sides_of, head_boxes
+from faceloom.curation.measure.crop import CropWindow, _inside, _sides_of, head_boxes, outside_share
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -78,6 +78,16 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     merits, _, best = max(ranked, key=lambda each: each[:2])
     alike = [each for each in ranked if each[0] == merits and _orientation(each[2]) == _orientation(best)]
     return max(alike, key=lambda each: (each[2].size[0] * each[2].size[1], each[1]))[2]
+
+
+def face_in(crop: CropWindow, subject: Subject) -> dict[str, float]:
+    """The statistics of the face's size and place, with ``crop`` as the picture."""
+    x0, x1 = crop.shown
+    return {
+        "face_height_px": subject.face_px,
+        "face_frame_share": subject.face_px / crop.h,
+        "outside_share": outside_share(subject.boxes, (x0, crop.y, x1 - x0, crop.h)),
+    }
 
 
 def free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:

@@ -20,13 +20,17 @@ class CharacterConfig(Section):
     ``window.tile``."""
     max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
     """With ``each`` or ``window.tile``: a shot with more characters at once is a crowd, and is not looked at further."""
+    silhouettes: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """With ``each`` or ``window.tile``: whether crops also leave out people who show no face, where they can."""
+    max_silhouette_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
+    """With ``silhouettes``: the largest share of a crop that the boxes around other people may cover."""
     min_face_px: float = 64.0
     """Minimum median height of the face from forehead to chin, in source px."""
     min_face_window_share: float = 0.15
     """Minimum height of the face as a share of the smallest crop that ``crop.max_upscale`` allows. A full-body shot passes if
-    its face is large enough in that crop."""
+    its face is large enough in that crop. With ``each`` or ``window.tile``, no crop is wider than this allows."""
     max_face_frame_share: float = 0.85
-    """Largest share of the frame's height that the face may fill."""
+    """Largest share of the frame's height that the face may fill; with ``each`` or ``window.tile``, of the crop's."""
     second_face_area: float = 0.15
     """A second face counts as a second character from this share of the main face's area."""
     second_face_frame_share: float = 0.005

@@ -88,27 +88,38 @@ class CropWindow:
 
 
 def choose_window(
-    boxes: np.ndarray, face_height_px: float, content: Region, clip_id: str, config: CropConfig, tallest: float = np.inf
+    boxes: np.ndarray,
+    face_height_px: float,
+    content: Region,
+    clip_id: str,
+    config: CropConfig,
+    tallest: float | None = None,
 ) -> CropWindow:
     """The crop for a face that lies at ``boxes[T, 4]`` (bounding boxes of the landmarks: x0, y0, x1, y1, source px).
 
     ``face_height_px`` is its median height from forehead to chin. ``content`` is the part of the frame that may be shown: all
     of it, unless the source has bars. The crop contains the head (hair, chin, ears) in all frames but 2 % of outliers. Where
     the frame allows, the face's centre is at 0.42 of the crop's height. Sources that are too tall or too close for 3:2 get
-    black bars at the sides. Heights are multiples of 4, so that 3:2 is exact, and at most ``tallest``.
+    black bars at the sides. Heights are multiples of 4, so that 3:2 is exact.
+
+    With ``tallest``, the crop is no higher than that, and a narrow picture gets bars where it would be enlarged too much.
     """
+    lowest = HEIGHT / config.max_upscale - 1e-6
+    barred_below, tallest = (0.0, np.inf) if tallest is None else (4 * np.ceil(lowest / 4), tallest)
     mode = config.mode
     left_edge, top_edge, width, height = content
     columns = (left_edge, left_edge + width)
     if mode == "release":
-        return _release_window(content)
+        if (release := _release_window(content)).h <= tallest:
+            return release
+        mode = "wide"
     if mode == "mix":
         mode = "wide" if _draw(clip_id, "mode") < 0.5 else "portrait"
     y0, y1 = boxes[:, 1], boxes[:, 3]
     heads = head_boxes(boxes)
     left, top = np.percentile(heads[:, :2], 2, axis=0)
     right, bottom = np.percentile(heads[:, 2:], 98, axis=0)
-    least = max(1.05 * (bottom - top), 1.05 * (right - left) / _ASPECT, face_height_px / 0.65)
+    least = max(1.05 * (bottom - top), 1.05 * (right - left) / _ASPECT, face_height_px / 0.65, barred_below)
     fit = min(height, width / _ASPECT)
     low, high = config.portrait_min_share, config.portrait_max_share
     wanted = face_height_px / (low + (high - low) * _draw(clip_id, "share")) if mode == "portrait" else fit
@@ -116,7 +127,7 @@ def choose_window(
     tall = least if least > fit else max(wanted, least)
     limit = min(height if least > fit else fit, tallest)
     # Never smaller than the upscale limit allows, if the source has that many lines.
-    tall = max(tall, HEIGHT / config.max_upscale - 1e-6)
+    tall = max(tall, lowest)
     window_h = max(4, int(min(np.ceil(tall / 4), limit // 4)) * 4)
     window_w = window_h * WIDTH // HEIGHT
     face_y = float(np.median((y0 + y1) / 2))

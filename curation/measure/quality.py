@@ -29,6 +29,7 @@ _GRID = (16, 9)
 _EVEN = (64, 36)  # grain and compression noise average out before changes are measured
 _FACE_PX = 112
 _FACE_SCALE = 1.2  # relative to the landmarks' box, so that the whole face is inside
+_HEAD_SCALE = 1.5
 
 
 def thumbnail(frame: np.ndarray) -> np.ndarray:
@@ -44,6 +45,14 @@ def picture_change(before: np.ndarray, after: np.ndarray) -> float:
     """
     change = cv2.resize(after - before, _EVEN, interpolation=cv2.INTER_AREA)
     return float(cv2.resize(np.abs(change), _GRID, interpolation=cv2.INTER_AREA).max())
+
+
+def _change_around(face: Box, before: np.ndarray, after: np.ndarray) -> float:
+    """:func:`picture_change` of the head in two frames (uint8 RGB), which may stall while the rest of the picture goes on."""
+    x, y, w, h = face.square(_HEAD_SCALE, after.shape[1], after.shape[0])
+    step = max(1, min(w, h) // _FACE_PX)
+    green = np.s_[y : y + h : step, x : x + w : step, 1]
+    return picture_change(before[green].astype(np.float32), after[green].astype(np.float32))
 
 
 def face_sharpness(frame: np.ndarray, face: Box) -> float:

@@ -49,7 +49,14 @@ def _measured_from(first: Scope, *names: str) -> frozenset[str]:
 
 
 _CROP = _measured_from(
-    "flow", "upscale", "pad_share", "poster_in_crop", "mirror_in_crop", "other_in_crop", "face_crop_share"
+    "flow",
+    "upscale",
+    "pad_share",
+    "poster_in_crop",
+    "mirror_in_crop",
+    "other_in_crop",
+    "silhouette_share",
+    "face_crop_share",
 )
 # Where its limits allow, the crop keeps these faces out of the picture.
 _KEPT_OUT = statistic("posters") + statistic("mirrors")
@@ -81,8 +88,8 @@ EFFECTS: tuple[Effect, ...] = (
         (
             "video.max_repeated_share",
             "character.max_people",
+            "character.max_silhouette_share",
             "character.min_face_px",
-            "character.min_face_window_share",
             "character.max_face_frame_share",
             "crop.max_outside_share",
             "quality.max_frozen_share",
@@ -205,7 +212,7 @@ EFFECTS: tuple[Effect, ...] = (
         "decides how many samples a clip becomes, not whether it is kept",
     ),
     Effect(
-        ("crop.mode", "crop.portrait_min_share", "crop.portrait_max_share"),
+        ("crop.mode", "crop.portrait_min_share", "crop.portrait_max_share", "character.silhouettes"),
         "measurement",
         "decides how the frame is cropped",
         stale=_CROP,
@@ -217,6 +224,14 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_CROP,
         # The crop's height is a multiple of 4 px. If the limit has set it, it is less than 4 px above the limit.
         only=minimum(HEIGHT / statistic("upscale") - HEIGHT / setting("crop.max_upscale") - 4, -1 * _KEPT_OUT) < 0,
+    ),
+    Effect(
+        ("character.min_face_window_share",),
+        "measurement",
+        "is a limit; where every second is taken, it also decides how wide a crop may be",
+        stale=_CROP,
+        # Only there is other_in_crop measured. Elsewhere the sum is NaN.
+        only=statistic("face_crop_share") + 0 * statistic("other_in_crop") < setting("character.min_face_window_share"),
     ),
     Effect(
         ("crop.max_pad_share",),

@@ -37,6 +37,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "poster": ("the crop shows {} of a face on a poster or screen", "%"),
     "mirror": ("the crop shows {} of the face's mirror image", "%"),
     "other_face": ("no crop leaves out the other people", ""),
+    "other_body": ("other people cover {} of the crop", "%"),
     "frozen": ("the picture does not change in {} of the frames", "%"),
     "blurred": ("the face has a sharpness of {}", "levels²"),
     "identity": ("the shape of the head changes by {}", "cm"),

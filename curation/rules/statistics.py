@@ -96,6 +96,7 @@ _TABLE = (
     Statistic("poster_in_crop", "share", "window", "largest share of a head in a picture that the crop shows"),
     Statistic("mirror_in_crop", "share", "window", "largest share of a head in a mirror that the crop shows"),
     Statistic("other_in_crop", "share", "window", "largest share of another character's head that the crop shows"),
+    Statistic("silhouette_share", "share", "window", "share of the crop that the boxes around other people cover"),
     Statistic("face_crop_share", "share", "window", "median height of the face as a share of the crop's height"),
     Statistic("frozen_share", "share", "window", "share of pictures that repeat the previous one"),
     Statistic("sharpness", "levels²", "window", "median variance of the Laplacian of the face, scaled to 112 px"),

@@ -148,6 +148,9 @@ RULES: tuple[Rule, ...] = (
     Rule("poster", "window", statistic("poster_in_crop"), constant(0), at_most=True),
     Rule("mirror", "window", statistic("mirror_in_crop"), constant(0), at_most=True),
     Rule("other_face", "window", statistic("other_in_crop"), constant(0), at_most=True),
+    Rule(
+        "other_body", "window", statistic("silhouette_share"), setting("character.max_silhouette_share"), at_most=True
+    ),
     Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
     Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
     Rule("identity", "window", statistic("identity_shift_cm"), setting("identity_check.max_shift_cm"), at_most=True),

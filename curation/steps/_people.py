@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -10,6 +10,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._company import Neighbour, corners
 from faceloom.curation.measure._panels import panel_of
+from faceloom.curation.measure._silhouettes import SilhouetteFinder, Silhouettes, lasting
 from faceloom.curation.measure.bars import BarFinder
 from faceloom.curation.measure.bystanders import bystanders, without
 from faceloom.curation.measure.character import Cast, _linked, contested, find_cast
@@ -29,7 +30,8 @@ _CROWDED_LOOKS = 2
 class Looks:
     """What the census frames of a shot at ``times_s[N]`` show. ``people`` is the most that one of them has.
 
-    The search ends at a crowd, so there may be fewer ``faces`` than times.
+    The search ends at a crowd, so there may be fewer ``faces`` than times. ``beside`` has the silhouettes next to each
+    character's face, by its ``id``; None if they were not searched for.
     """
 
     times_s: np.ndarray
@@ -38,6 +40,7 @@ class Looks:
     content: Region
     edges: InsetFinder
     people: int
+    beside: Mapping[int, Sequence[Box]] | None
 
 
 @dataclass(frozen=True)
@@ -50,25 +53,36 @@ class Person:
     face: Box
     census: Census
     neighbours: tuple[Neighbour, ...]
+    silhouettes: Silhouettes | None
     aside: str | None = None
 
 
 def look_at(
-    reader: FrameReader, frames: Iterable[np.ndarray], times_s: np.ndarray, finder: FaceFinder, config: CurationConfig
+    reader: FrameReader,
+    frames: Iterable[np.ndarray],
+    times_s: np.ndarray,
+    finder: FaceFinder,
+    silhouettes: SilhouetteFinder | None,
+    config: CurationConfig,
 ) -> Looks:
-    """Find faces, bars and edges in ``frames`` of ``reader``."""
+    """Find faces, silhouettes, bars and edges in ``frames`` of ``reader``."""
     bars, edges, faces, counts, size = BarFinder(), InsetFinder(), [], [], (0, 0)
+    beside: dict[int, list[Box]] = {}
     for frame in frames:
         bars.add(frame)
         edges.add(frame)
         faces.append(finder.census(frame))
         size = (frame.shape[1], frame.shape[0])
-        counts.append(sum(face.box.area >= _least(faces[-1][0].box, size, config) for face in faces[-1]))
+        characters = [face for face in faces[-1] if face.box.area >= _least(faces[-1][0].box, size, config)]
+        counts.append(len(characters))
         if len(counts) >= _CROWDED_LOOKS and min(counts[-_CROWDED_LOOKS:]) > config.character.max_people:
             break
-    lasting = max(map(min, counts, counts[1:]), default=counts[0])
+        if silhouettes is not None:
+            found = silhouettes.beside(frame, [face.box for face in characters])
+            beside.update(zip(map(id, characters), found, strict=True))
+    people = max(map(min, counts, counts[1:]), default=counts[0])
     content = (0, 0, *size) if reader.transparent else bars.content()
-    return Looks(times_s, faces, size, content, edges, lasting)
+    return Looks(times_s, faces, size, content, edges, people, None if silhouettes is None else beside)
 
 
 def people_of(
@@ -91,7 +105,7 @@ def people_of(
         for number, person in enumerate(people):
             seen = next(face for face in person.census.cast.main if face is not None)
             kind = next((one.kind for one in aside if any(face is seen for face in one.faces.values())), None)
-            people[number] = Person(person.face, person.census, person.neighbours, kind)
+            people[number] = replace(person, aside=kind)
     return _in_reading_order(people)
 
 
@@ -116,11 +130,14 @@ def _person(
     large = {id(track) for track in sure if max(face.box.area for face in track.values()) >= least}
     neighbours = tuple(Neighbour(track, id(track) in large) for track in real.tracks)
     # A poster counts, too: someone in another panel may sit very still.
-    lasting = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]
-    panel = panel_of(looks.edges, face, [box for box in lasting if box.area >= least], looks.content)
+    staying = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]
+    panel = panel_of(looks.edges, face, [box for box in staying if box.area >= least], looks.content)
     contest = contested(real, looks.content[2] * looks.content[3], config.character) & alone
     census = Census(cast, panel, contest, looks.size, aside, _inset(looks.edges, cast, panel))
-    return Person(face, census, neighbours)
+    if looks.beside is None:
+        return Person(face, census, neighbours, None)
+    silhouettes = {look: looks.beside.get(id(seen), ()) for look, seen in own.items()}
+    return Person(face, census, neighbours, lasting(silhouettes, panel))
 
 
 def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:

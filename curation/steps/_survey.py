@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING
 
 import cv2
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation._stretches import LEFTOVER, LIMIT, Stretch
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure._company import corners
+from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.likeness import signature
 from faceloom.curation.measure.quality import thumbnail
 from faceloom.curation.measure.shots import CutFinder, DissolveFinder
@@ -200,7 +202,7 @@ def _lanes(
     with clock.step("census"):
         times_s = census_times(sampling.times_s, sampling.fps, config)
         frames = reader.frames(np.searchsorted(part.probed.pts_s, times_s), keep=sampling.indices)
-        looks = look_at(reader, frames, times_s, tools.finder, config)
+        looks = look_at(reader, frames, times_s, tools.finder, tools._silhouettes, config)
         if crowd := first_failure({"people": looks.people}, config):
             return [part.lost(shot, Loss(crowd, {"people": float(looks.people)}))]
         people = people_of(looks, tools.canonical, config, clip.box)
@@ -243,6 +245,7 @@ def _follow(
         "people": float(max(looks.people, 1)),
         "bars_share": 1 - looks.content[2] * looks.content[3] / (looks.size[0] * looks.size[1]),
     }
+    lane.statistics |= _best_sizes(census, config)
     own = {f"{person.aside}_in_crop": 1.0} if person.aside else {}
     if broken := first_failure(lane.statistics | own, config):
         _lose(lane, Loss(broken, own))
@@ -263,11 +266,21 @@ def _follow(
         )
     # The name seeds the crop, which is the same within a lane.
     name = f"{clip.clip_id}:{lane.number}:{sampling.indices[0]}"
-    lane.followed = FollowedClip(name, sampling, census, clear, track, tools.canonical, person.neighbours)
+    lane.followed = FollowedClip(
+        name, sampling, census, clear, track, tools.canonical, person.neighbours, person.silhouettes
+    )
     lane.statistics |= track_statistics(lane.followed, 0, config)
     del lane.statistics["windows"]  # they are not counted in advance
     if broken := first_failure(lane.statistics, config):
         _lose(lane, Loss(broken, {}))
+
+
+def _best_sizes(census: Census, config: CurationConfig) -> dict[str, float]:
+    """The largest and the smallest that the face is for as long as a window. Each window then has its own size judged."""
+    heights = [face_height_px(face.points, *census.size) for face in census.cast.main if face is not None]
+    looks = round(config.window.min_frames / config.video.fps * config.census.fps)
+    usual = np.median(sliding_window_view(heights, int(np.clip(looks, 1, len(heights)))), axis=1)
+    return {"face_height_px": float(usual.max()), "face_frame_share": float(usual.min()) / census.content[3]}
 
 
 def _tile(lanes: list[Lane], reader: FrameReader, tools: "FaceTools", config: CurationConfig, clock: StepClock) -> None:

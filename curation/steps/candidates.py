@@ -7,8 +7,9 @@ from math import isnan
 import numpy as np
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure._company import Neighbour, corners, crop_apart, sample_crop
-from faceloom.curation.measure._framing import Subject, choose_frame
+from faceloom.curation.measure._company import Neighbour, corners, covered, crop_apart, sample_crop
+from faceloom.curation.measure._framing import Subject, choose_frame, face_in
+from faceloom.curation.measure._silhouettes import Silhouettes, between
 from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.crop import CropWindow, choose_window_without, outside, outside_share
 from faceloom.curation.measure.identity import identity_shift_cm, least_similarity
@@ -36,7 +37,8 @@ _COMPARED = 720
 class FollowedClip:
     """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
 
-    ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out.
+    ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out,
+    and the ``silhouettes`` where they can.
     """
 
     clip_id: str
@@ -46,6 +48,7 @@ class FollowedClip:
     track: Track
     canonical: CanonicalFace
     neighbours: Sequence[Neighbour] | None = None
+    silhouettes: Silhouettes | None = None
     _shifts_cm: dict[Span, float] = field(default_factory=dict, init=False, compare=False, repr=False)
     """The identity shift of each shot, which hundreds of its windows may ask for."""
 
@@ -216,7 +219,13 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
     avoid = [box for heads in aside.values() for box in heads]
     subject = Subject(boxes, face_px, census.content, avoid)
     crop, framing, others = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
-    picture = (crop.x, crop.y, crop.w, crop.h) if config.export.sizes else census.content
+    change = track.change[part]
+    # The default crop is judged by the source around it, as in datasets that are already begun.
+    if clip.neighbours is None and not config.export.sizes:
+        framing["outside_share"] = outside_share(boxes, census.content)
+    else:
+        framing |= face_in(crop, subject)
+        change = change if track._face_change is None else np.minimum(change, track._face_change[part])
     metric = metric_landmarks(record.points, width, height, clip.canonical).points
     statistics = motion_statistics(
         record.points, metric, record.blendshapes, record.pose, width, height, clip.sampling.fps
@@ -225,9 +234,9 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
         identity
         | framing
         | {
-            "outside_share": outside_share(boxes, picture),
+            "face_crop_share": face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
-            "frozen_share": float(np.mean(track.change[window[0] + 1 : window[1]] <= config.quality.still_change)),
+            "frozen_share": float(np.mean(change[1:] <= config.quality.still_change)),
             "sharpness": float(np.nanmedian(track.sharpness[part])),
             "occluded_share": float(
                 occluded(track.skin[part], track.forehead[part], config.occlusion, record.pose).mean()
@@ -256,11 +265,15 @@ def _crop(
 
     if clip.neighbours is None:
         return choose(subject), {}, []
-    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(clip.census.cast.times_s, *span_s))]
+    looks_s = clip.census.cast.times_s
+    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
-    crop = crop_apart(subject, large, small, choose, config.crop.max_upscale)
-    shown = max(map(crop.part_inside, large), default=0.0)
-    return crop, {"other_in_crop": shown, "face_crop_share": subject.face_px / crop.h}, large
+    bodies = between(clip.silhouettes or {}, looks_s, *span_s)
+    crop = crop_apart(subject, large, small, choose, config.crop, bodies)
+    statistics = {"other_in_crop": max(map(crop.part_inside, large), default=0.0)}
+    if clip.silhouettes is not None:
+        statistics["silhouette_share"] = covered(crop, bodies)
+    return crop, statistics, large
 
 
 def _boxes(record: LandmarkRecord) -> np.ndarray:

@@ -16,6 +16,7 @@ from faceloom.curation.config import CurationConfig, built_in, own_measures
 from faceloom.curation.footage.video import FrameReader, Probe, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure._own import Ready, worker_device
+from faceloom.curation.measure._silhouettes import SilhouetteFinder
 from faceloom.curation.measure.faces import FaceFinder
 from faceloom.curation.measure.hands import _looks
 from faceloom.curation.measure.likeness import signature
@@ -65,6 +66,7 @@ class FaceTools:
     text: TextFinder | None = None
     """These three are what the built-in measures of those names have loaded."""
     own: tuple[Ready, ...] = ()
+    _silhouettes: SilhouetteFinder | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
@@ -81,7 +83,8 @@ class FaceTools:
         }
         own = tuple(each.open(worker_device()) for each in own_measures(config) if each.code is not None)
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
-        return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, **loaded)
+        silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
+        return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
 
     def measures(self, config: CurationConfig) -> list[Ready]:
         """Those that are loaded, in the order of their rules."""

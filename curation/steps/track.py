@@ -14,7 +14,7 @@ from faceloom.curation.measure.faces import FaceFinder
 from faceloom.curation.measure.leap_marks import leap_marks
 from faceloom.curation.measure.likeness import face_hash
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
-from faceloom.curation.measure.quality import face_sharpness, picture_change, thumbnail
+from faceloom.curation.measure.quality import _change_around, face_sharpness, picture_change, thumbnail
 from faceloom.curation.measure.recognition import Recogniser
 from faceloom.curation.measure.shots import CutFinder, DissolveFinder
 from faceloom.curation.measure.spans import runs_of
@@ -56,6 +56,8 @@ class Track:
     dissolves: int
     leaps: int
     leap_marks: list[float]
+    _face_change: np.ndarray | None = None
+    """Like ``change``, around the face alone; infinite without one."""
 
 
 def _reader_for(probed: Probe, frames: int, config: CurationConfig) -> FrameReader:
@@ -89,7 +91,7 @@ def follow(
     points = np.full((count, POINTS, 3), np.nan, np.float32)
     blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
     starts = np.zeros(count, bool)
-    change = np.full(count, np.inf)
+    change, face_change = np.full((2, count), np.inf)
     views = np.zeros((count, *VIEW_SHAPE), np.uint8)
     sharpness = np.full(count, np.nan)
     skin, forehead = skin_points(canonical)
@@ -103,12 +105,16 @@ def follow(
     previous: Box | None = None
     face: Face | None = None
     grey: np.ndarray | None = None
+    last: np.ndarray | None = None
     for i, frame in enumerate(frames):
         small = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
         before, grey = grey, cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32)
         views[i] = view(grey)
         if before is not None:
             change[i] = picture_change(before, grey)
+        if last is not None and face is not None:
+            face_change[i] = _change_around(face.box, last, frame)
+        last = frame
         if not one_shot:
             cuts.add(small)
             dissolves.add(grey)
@@ -156,6 +162,7 @@ def follow(
         len(runs_of(mixed)),
         int(leapt.sum()),
         marks,
+        face_change,
     )
 
 

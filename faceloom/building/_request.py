@@ -37,7 +37,8 @@ def quick_settings() -> dict[str, Any]:
 
 def _every_second() -> dict[str, Any]:
     """Settings that take all that passes the rules, of every person, in pieces and quickly, and say who speaks."""
-    tree = {"character": {"each": True}, "window": {"tile": True, "most": 100_000}, "video": {"piece_s": 60.0}}
+    character = {"each": True, "silhouettes": True}
+    tree = {"character": character, "window": {"tile": True, "most": 100_000}, "video": {"piece_s": 60.0}}
     return {**quick_settings(), **tree, "measures": {"speaker": {}}}
 
 

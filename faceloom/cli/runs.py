@@ -65,7 +65,7 @@ def curate(
     from faceloom.curation.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.ledger import read_ledger
     from faceloom.curation.model_files import fetch_large_models, weights
-    from faceloom.curation.notes import plan_notes
+    from faceloom.curation.notes import _small_faces_note, plan_notes
     from faceloom.curation.preflight import advice, pool_sizes, prepare
     from faceloom.curation.run import Runner
     from faceloom.runtime import _foreseen
@@ -114,6 +114,8 @@ def curate(
             with logs.log_file(log, command="curate"), progress_display(console, "curating") as report:
                 Runner(prepared, sizes, report).run()
         console.print(outcome_table(read_ledger(out, ["of_clip", "outcome", "rule", "error"])))
+        if small := _small_faces_note(out, prepared.config):
+            console.print(f"note: {small}", highlight=False, soft_wrap=True)
 
 
 @encoding.command("encode", epilog="Example: faceloom encode dataset --set codec.codec=pixels")

@@ -103,7 +103,7 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     wide = np.concatenate([man[:, :, :174], poster], axis=2)
     dataset, _ = curated(tmp_path, wide, configs.load(CurationConfig, "demo", CHEAP))
     (row,), _ = export(dataset, tmp_path / "wide", "musubi", 61, size="640x128")
-    assert row["message"].startswith(("poster: ", "face_outside: "))
+    assert row["message"].startswith(("poster: ", "face_too_large: "))
     (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128")
     x, _, w, _ = json.loads((tmp_path / f"any/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
     assert x + w < 240  # where the poster's face begins

@@ -61,7 +61,7 @@ def test_slides_beside_a_lone_speaker_are_another_panel_but_a_door_frame_is_not(
 
 
 def cropped(subject, large=(), clip_id="clip"):
-    return crop_apart(subject, large, [], lambda each: sample_crop(each, clip_id, CropConfig(), 0.15), 4 / 3)
+    return crop_apart(subject, large, [], lambda each: sample_crop(each, clip_id, CropConfig(), 0.15), CropConfig())
 
 
 def test_at_one_table_a_crop_stays_on_its_side_of_the_middle():
@@ -80,4 +80,22 @@ def test_no_sample_of_any_frame_and_face_shows_too_small_a_face_or_is_enlarged_n
         boxes = np.array([[x - 0.4 * tall, y - 0.5 * tall, x + 0.4 * tall, y + 0.5 * tall]])
         crop = cropped(Subject(boxes, tall, (0, 0, *size)), clip_id=str(number))
         assert tall / crop.h >= 0.15
-        assert crop.upscale <= 4 / 3 or width < 540
+        assert crop.upscale <= 4 / 3
+
+
+def test_a_narrow_panel_gets_bars_and_is_not_enlarged_too_much():
+    crop = cropped(Subject(np.array([[150.0, 200, 270, 350]]), 150, (0, 0, 426, 720)))
+    assert (crop.h, crop.shown) == (360, (0, 426))
+
+
+@pytest.mark.parametrize("with_face", [False, True])
+def test_only_a_body_without_a_face_is_worth_bars(with_face):
+    """The neighbour's head is left out anyway, and an arm does less harm than bars."""
+    subject = Subject(np.array([[100.0, 100, 200, 220]]), 120, (0, 0, 1280, 360))
+    heads = [Box(1000, 50, 1150, 250)] if with_face else []
+
+    def choose(each):
+        return sample_crop(each, "clip", CropConfig(), 0.15)
+
+    crop = crop_apart(subject, heads, [], choose, CropConfig(), [Box(400, 50, 1280, 360)])
+    assert crop.shown == (0, 540 if with_face else 400)
