@@ -10,12 +10,15 @@ Faces are tracked once. Their lips and audio are then mixed into dialogues of 30
 - `mouthing`: whoever is not heard goes on moving the lips, as in their own video.
 - `offset`: a dialogue whose audio is 400 ms early.
 - `overlap`: a dialogue in which the listener joins in for 2 to 4 s of each long turn, 6 dB softer to 3 dB louder.
+- `2 s, N dB`: the same for just 2 s, with a second voice that is so much louder than the first.
+- `small face`: as `overlap`, but the other person's lips are tracked in a copy in H.264 in which the face is 32 px tall.
 - `dubbed`: one person who talks all the time, with the audio of another. It is only in the second table.
 
 Windows last 4 s, and begin every second. Roles are scored where one person has all the speech of a window, which lasts at
 least 1 s. An overlap counts where both people have the floor for 2 s of a window, pauses included, and is found if
 `speaker_overlap_s` is above the limit of `faceloom build`. A clean window has the person's own voice alone, and is lost if
-it breaks either limit.
+it breaks either limit. An overlap that breaks either limit is marked. `beside` counts the clean windows within 1 s of an
+overlap again.
 
 The second table has the share of the windows in a person's own turns that pass all rules on audio of `build --for ltx2`,
 and the share that would pass its limits on statistics of the whole shot. These windows do not overlap.
@@ -25,6 +28,7 @@ and the share that would pass its limits on statistics of the whole shot. These 
 
 import argparse
 import itertools
+import math
 import pickle
 import tempfile
 import time
@@ -39,6 +43,7 @@ import cv2
 import numpy as np
 from scipy.io import wavfile
 
+from bench.speakers_small import shrunk
 from bench.sync import Video, read
 from faceloom.building._request import Request
 from faceloom.config import load
@@ -57,7 +62,10 @@ from faceloom.curation.rules.table import first_failure
 from faceloom.curation.workers import FaceWork
 from faceloom.weights.models import model_path
 
-KINDS = ("dialogue", "off screen", "mouthing", "offset", "overlap")
+LEVELS_DB = {"2 s, -12 dB": -12, "2 s, -6 dB": -6, "2 s, 0 dB": 0, "2 s, +6 dB": 6}
+OVERLAPPING = ("overlap", *LEVELS_DB, "small face")
+KINDS = ("dialogue", "off screen", "mouthing", "offset", *OVERLAPPING)
+SMALL_PX = 32
 LENGTH_S, WINDOW_S, FPS = 30, 4, 12
 TIMES_S = np.arange(LENGTH_S * FPS) / FPS
 
@@ -82,60 +90,75 @@ def main() -> None:
     parser.add_argument("--talkers", nargs="+", type=Path, required=True)
     parser.add_argument("--listeners", nargs="+", type=Path, required=True)
     parser.add_argument("--conversations", nargs="+", type=Path, default=[])
+    parser.add_argument("--mixtures", type=int, default=30, help="of each kind; twice as many of `overlap`")
     parser.add_argument("--cache", type=Path, help="folder for the tracked faces")
     args = parser.parse_args()
     cv2.setNumThreads(1)
 
     talkers, listeners = tracked(args.talkers, args.cache), tracked(args.listeners, args.cache)
+    small = [tracked(paths, args.cache, SMALL_PX) for paths in (args.talkers, args.listeners)]
     finder = SpeechFinder(model_path(SPEECH_FILE, "bench.speakers"))
-    print(f"{'':<12}{'windows':>8}{'judged':>8}{'right':>7}{'clean':>7}{'lost':>6}{'overlaps':>10}{'found':>7}")
+    print(f"{'':<14}{'windows':>8}{'judged':>8}{'right':>7}{'clean':>7}{'lost':>6}", end="")
+    print(f"{'beside':>8}{'lost':>6}{'overlaps':>10}{'found':>7}{'marked':>8}")
     began, length_s = time.process_time(), 0
+    together: Counter[str] = Counter()
     for kind in KINDS:
         counts: Counter[str] = Counter()
-        for mixture in mixtures(kind, talkers, listeners):
-            counts += score(mixture, kind != "off screen", finder)
+        count = args.mixtures * (2 if kind == "overlap" else 1)
+        made = list(mixtures(kind, talkers, listeners, count))
+        seen = mixtures(kind, small[0], small[1], count, SMALL_PX) if kind == "small face" else made
+        for mixture, other in zip(made, seen, strict=True):
+            counts += score(mixture, [] if kind == "off screen" else other.lips, finder)
             length_s += 2 * LENGTH_S
         print(row(kind, counts), flush=True)
+        together += counts if kind in OVERLAPPING else Counter()
+    print(row("all overlaps", together))
     print(f"{(time.process_time() - began) / length_s:.3f} CPU seconds for a second of one person")
-    print(f"{'':<12}{'windows':>8}{'pass':>7}{'by the shot':>13}")
+    print(f"{'':<14}{'windows':>8}{'pass':>7}{'by the shot':>13}")
     for kind in ("dialogue", "off screen", "mouthing", "offset", "dubbed"):
-        windows = list(passing(kind, mixtures(kind, talkers, listeners), finder))
-        print("{:<12}{:8}{:7.0%}{:13.0%}".format(kind, len(windows), *np.mean(windows, axis=0)), flush=True)
+        windows = list(passing(kind, mixtures(kind, talkers, listeners, math.comb(len(talkers), 2)), finder))
+        print("{:<14}{:8}{:7.0%}{:13.0%}".format(kind, len(windows), *np.mean(windows, axis=0)), flush=True)
     for path in args.conversations:
         print_conversation(path)
 
 
-def tracked(paths: Sequence[Path], cache: Path | None) -> list[Video]:
-    """The lips and audio of each video."""
-    if cache is None:
-        return list(read(paths))
-    cache.mkdir(parents=True, exist_ok=True)
-    files = {path.name: cache / f"{path.name}.pkl" for path in paths}
-    if new := [path for path in paths if not files[path.name].exists()]:
-        for video in read(new):
-            files[video.name].write_bytes(pickle.dumps(video))
-    return [pickle.loads(file.read_bytes()) for file in files.values() if file.exists()]  # noqa: S301 - written above
+def tracked(paths: Sequence[Path], cache: Path | None, face_px: int | None = None) -> list[Video]:
+    """The lips and audio of each video; with ``face_px``, of a copy with a face of that height."""
+    videos = []
+    for path in paths:
+        file = cache and cache / (f"{path.name}.{face_px}px.pkl" if face_px else f"{path.name}.pkl")
+        if file and file.exists():
+            videos.append(pickle.loads(file.read_bytes()))  # noqa: S301 - written below
+            continue
+        for video in tracked([path], cache) if face_px else itertools.islice(read([path], mute_too=True), 1):
+            videos.append(shrunk(path, video, face_px) if face_px else video)
+            if file:
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(pickle.dumps(videos[-1]))
+    return videos
 
 
-def mixtures(kind: str, talkers: Sequence[Video], listeners: Sequence[Video]) -> Iterator[Mixture]:
-    """One for each pair of talkers. A video that is too short is repeated."""
-    random, fit = np.random.default_rng(0), LipSync.read()
-    for pair in itertools.combinations(talkers, 2):
-        floor, gains = _floor(random, overlaps=kind == "overlap")
+def mixtures(
+    kind: str, talkers: Sequence[Video], listeners: Sequence[Video], count: int, face_px: float = math.inf
+) -> Iterator[Mixture]:
+    """``count`` of them, of each pair of talkers in turn. A video that is too short is repeated."""
+    random, fit = np.random.default_rng(OVERLAPPING.index(kind) if kind in OVERLAPPING else 0), LipSync.read()
+    # People in one picture share their delay. Only the montage keeps those of the videos.
+    talks = {} if kind == "mouthing" else {video: video.talk() for video in talkers}
+    late_s = {video: fit.delay(talk.lips, talk.sound).offset_ms / 1000 for video, talk in talks.items()}
+    for pair in itertools.islice(itertools.cycle(itertools.combinations(talkers, 2)), count):
+        floor, gains = _floor(random, kind)
         if kind == "dubbed":
             floor, gains = np.ones_like(floor), np.ones_like(gains) * [[0], [1]]
         lips, sound, heard = [], np.zeros(LENGTH_S * SOUND_RATE, np.float32), []
         for video, has_floor, gain in zip(pair, floor, gains, strict=True):
-            # People in one picture share their delay. Only the montage keeps those of the videos.
-            talk = video.talk()
-            late_s = 0.0 if kind == "mouthing" else fit.delay(talk.lips, talk.sound).offset_ms / 1000
             begin_s = random.uniform(0, len(video.sound) / SOUND_RATE)
-            shape = _looped(video, begin_s + late_s)
+            shape = _looped(video, begin_s + late_s.get(video, 0.0))
             if kind != "mouthing":
                 rest = _looped(listeners[random.integers(len(listeners))], random.uniform(0, LENGTH_S))
                 rest += np.nanpercentile(video.lips, [5, 50, 5], axis=0).diagonal() - np.nanmedian(rest, axis=0)
                 shape = np.where(has_floor[:, None], shape, rest)
-            lips.append(Lips(TIMES_S + 0.4 * (kind == "offset"), shape))
+            lips.append(Lips(TIMES_S + 0.4 * (kind == "offset"), shape, face_px))
             at = (round(begin_s * SOUND_RATE) + np.arange(len(sound))) % len(video.sound)
             loudness = gain[np.arange(len(sound)) * FPS // SOUND_RATE]
             sound += video.sound[at] * loudness * 0.05 / video.sound.std()
@@ -144,16 +167,17 @@ def mixtures(kind: str, talkers: Sequence[Video], listeners: Sequence[Video]) ->
         yield Mixture(lips, sound, floor, np.array(heard))
 
 
-def _floor(random: np.random.Generator, *, overlaps: bool) -> tuple[np.ndarray, np.ndarray]:
+def _floor(random: np.random.Generator, kind: str) -> tuple[np.ndarray, np.ndarray]:
     """Who talks in each frame, ``[2, T]``, and how loud."""
     gains, start_s, who = np.zeros((2, len(TIMES_S))), 0.0, int(random.integers(2))
     while start_s < LENGTH_S:
         turn_s = random.uniform(4, 9)
         gains[who, (start_s <= TIMES_S) & (start_s + turn_s > TIMES_S)] = 1
-        if overlaps and turn_s > 6:
-            both_s = random.uniform(2, 4)
+        if kind in OVERLAPPING and turn_s > 6:
+            both_s = 2 if kind in LEVELS_DB else random.uniform(2, 4)
             first_s = start_s + random.uniform(1, turn_s - both_s)
-            gains[1 - who, (first_s <= TIMES_S) & (first_s + both_s > TIMES_S)] = 10 ** (random.uniform(-6, 3) / 20)
+            level_db = LEVELS_DB[kind] if kind in LEVELS_DB else random.uniform(-6, 3)
+            gains[1 - who, (first_s <= TIMES_S) & (first_s + both_s > TIMES_S)] = 10 ** (level_db / 20)
         start_s, who = start_s + turn_s, 1 - who
     return gains > 0, gains
 
@@ -165,24 +189,28 @@ def _looped(video: Video, begin_s: float) -> np.ndarray:
     return np.asarray(video.lips[nearest])
 
 
-def score(mixture: Mixture, both_seen: bool, finder: SpeechFinder) -> Counter[str]:
-    """Count the windows of both people."""
+def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Counter[str]:
+    """Count the windows of both people. ``seen`` has the lips of each as the other's windows see them, or nothing."""
     counts: Counter[str] = Counter()
+    both = mixture.floor.all(axis=0)
     for own, other in ((0, 1), (1, 0)):
-        turns = Turns(mixture.lips[own], [mixture.lips[other]] * both_seen, mixture.read, 0, LENGTH_S, finder)
+        turns = Turns(mixture.lips[own], seen[other : other + 1], mixture.read, 0, LENGTH_S, finder)
         for start_s in range(LENGTH_S - WINDOW_S + 1):
             frames = slice(start_s * FPS, (start_s + WINDOW_S) * FPS)
             found = judged(turns.between(start_s, start_s + WINDOW_S))
             heard_s = mixture.heard[:, frames].sum(axis=1) / FPS
-            if mixture.floor[:, frames].all(axis=0).sum() >= 2 * FPS:
-                counts.update(overlaps=1, found=found["overlap_s"] > MOST_OVERLAP_S)
+            marked = (
+                other_voice({LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]}) is not None
+            )
+            if both[frames].sum() >= 2 * FPS:
+                counts.update(overlaps=1, found=found["overlap_s"] > MOST_OVERLAP_S, marked=marked)
             if heard_s.min() > 0 or heard_s.max() < 1:
                 continue
             role = "speaking" if heard_s[own] else "listening"
             counts.update(windows=1, judged=found["role"] is not None, right=found["role"] == role)
             if role == "speaking":
-                columns = {LISTENING_COLUMN: found["listening_s"], OVERLAP_COLUMN: found["overlap_s"]}
-                counts.update(clean=1, lost=other_voice(columns) is not None)
+                beside = bool(both[max(0, frames.start - FPS) : frames.stop + FPS].any())
+                counts.update(clean=1, lost=marked, beside=beside, lost_beside=marked and beside)
     return counts
 
 
@@ -200,7 +228,7 @@ def passing(kind: str, made: Iterable[Mixture], finder: SpeechFinder) -> Iterato
         unused: Any = None  # there are no pictures, and the lips are known
         for mixture in made:
             wavfile.write(file, SOUND_RATE, mixture.sound)
-            shots = [Shot(probed, lips.times_s, FPS, unused, unused, {"_lips": lips.shape}) for lips in mixture.lips]
+            shots = [Shot(probed, lips.times_s, FPS, unused, unused, {"_lips": lips}) for lips in mixture.lips]
             for own, start in itertools.product(
                 range(1 if kind == "dubbed" else 2), range(0, len(TIMES_S), FPS * WINDOW_S)
             ):
@@ -220,7 +248,9 @@ def row(kind: str, counts: Counter[str]) -> str:
 
     roles = f"{counts['windows']:8}{share('judged', 'windows'):>8}{share('right', 'judged'):>7}"
     clean = f"{counts['clean']:7}{share('lost', 'clean'):>6}"
-    return f"{kind:<12}{roles}{clean}{counts['overlaps']:10}{share('found', 'overlaps'):>7}"
+    beside = f"{counts['beside']:8}{share('lost_beside', 'beside'):>6}"
+    overlaps = f"{counts['overlaps']:10}{share('found', 'overlaps'):>7}{share('marked', 'overlaps'):>8}"
+    return f"{kind:<14}{roles}{clean}{beside}{overlaps}"
 
 
 def print_conversation(path: Path) -> None:

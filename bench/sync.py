@@ -92,7 +92,7 @@ def main() -> None:
         args.fit.write_text(fit(talks).to_json(made_from), "utf-8")
 
 
-def read(paths: Sequence[Path]) -> Iterator[Video]:
+def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
     """Follow the face in each video as curation does, and say what lips and sound cost."""
     config = CurationConfig()
     task_file = model_path("face_landmarker", "bench.sync")
@@ -113,6 +113,8 @@ def read(paths: Sequence[Path]) -> Iterator[Video]:
         began = time.process_time()
         start_s, stop_s = float(sampling.times_s[0]), float(sampling.times_s[-1])
         sound = read_sound(str(path), start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
+        if sound is None and mute_too:
+            sound = np.zeros((1, round((stop_s - start_s) * SOUND_RATE)), np.float32)
         lips = lip_shape(metric_landmarks(track.record.points, *size, canonical).points)
         if sound is None or np.isfinite(lips).all(axis=1).mean() < LEAST_FOUND:
             print(f"{path.name}: no sound, or the face is lost too often; left out")

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from typing import Any
 
 MEASURE = "speaker"
+REVISION = 2
+"""Raise it if the same footage gives other turns. ``sound.own_turns`` depends on them too."""
 LISTENING_COLUMN, OVERLAP_COLUMN = "speaker_listening_s", "speaker_overlap_s"
 MOST_LISTENING_S = MOST_OVERLAP_S = 0.7
 """A window may have so much of another voice, such as a short "yes"."""

@@ -5,7 +5,7 @@ from typing import Any
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure._roles import LISTENS, MEASURE, MOST_LISTENING_S, OVERLAPS
+from faceloom.curation.measure._roles import LISTENS, MEASURE, MOST_LISTENING_S, OVERLAPS, REVISION
 from faceloom.curation.measure._turns import Turns, seconds, turns_around
 from faceloom.curation.measure._voices import Lips, Voices
 from faceloom.curation.measure.base import Limit, Measure
@@ -28,6 +28,7 @@ class Speaker(Measure):
     """Longest time of a window in which a second person in the picture may speak too."""
 
     name = MEASURE
+    revision = REVISION
     statistics = {
         "speaking_s": ("s", "time in which the person speaks"),
         "listening_s": ("s", "time in which somebody else speaks, and the person does not"),

@@ -9,6 +9,7 @@ import numpy as np
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure._roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation.measure._voices import MOMENT_S, Lips, Voices, voices
+from faceloom.curation.measure.character import face_height_px
 from faceloom.curation.measure.lip_sync import lip_shape
 from faceloom.curation.measure.speech import SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
@@ -118,5 +119,7 @@ def lips_of(shot: Shot) -> Lips:
         for piece in pieces(len(record)):  # because an hour of all points takes 250 MB
             found = metric_landmarks(record.points[piece], record.width, record.height, shot.canonical)
             shape[piece] = lip_shape(found.points)
-        shot.memo["_lips"] = shape
-    return Lips(shot.times_s, shot.memo["_lips"])
+        heights = face_height_px(record.points, record.width, record.height)[record.found]
+        shot.memo["_lips"] = Lips(shot.times_s, shape, float(np.median(heights)) if len(heights) else math.inf)
+    lips: Lips = shot.memo["_lips"]
+    return lips

@@ -6,6 +6,7 @@ and a moment borrows evidence from its neighbours only until the turn changes.
 """
 
 import itertools
+import math
 from collections.abc import Sequence
 from functools import cache, reduce
 from typing import NamedTuple
@@ -28,20 +29,26 @@ MOMENT_S = _STEPS / STEPS_PER_S
 
 _REST, _MOUTHING, _SECOND, _MAIN = range(4)
 _MOST_OTHERS = 3  # the states of all people multiply
-_DOUBT = 0.05  # the probability from which on two moving mouths count as two voices
+_DOUBT = 0.1  # the probability from which on two moving mouths count as two voices
 _GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
 
 # The match is a local correlation of lips and audio. It averages 0 for another person's voice.
 _MAIN_MATCH, _SECOND_MATCH = 1.0, 0.55
-_MATCH_VARIANCE = 0.5  # of its mean over a second
+_MATCH_VARIANCE = 0.25  # assumed for its mean over a second
 _SLOW_STEPS = 45  # on each side, for the mean that is taken away first
 _LEAST_POWER = 0.1  # keeps noise from being scaled up
-_TALK_CM, _MOST_CM = 0.024, 0.15  # the mean flutter of the lips that tells talk from rest, and the most that counts
+_TALK_CM, _FAINT_CM = 0.016, 0.012  # the mean flutter of the lips in talk, and that below which they rest
+_MOST_CM = 0.07  # so that one quick grimace does not count as many syllables
+_WIDE_CM = 0.9  # by which the gap between the lips changes within a second of clear talk
+_SYLLABLE_STEPS = 9  # an opening of the lips that lasts longer is no flutter
+_FLUTTER_STEPS = 20  # on each side, for its mean
+_SHARP_PX, _NOISE_POWER = 64, 0.7  # the landmarks of a smaller face are noisy, so its lips must move further
 # All that follows is in nats, or nats per second.
-_MOTION, _MOST_MOTION = 6.0, (-7.0, 7.0)  # for each factor e in the flutter
-_SECOND_COST, _UNSEEN_COST = 0.05, 1.0  # of a second voice, and of speech that comes from nobody in the picture
+_MOTION, _MOST_MOTION = 6.0, (-10.0, 7.0)  # for each factor e in the flutter
+_FAINT = -2.0  # the most for lips that flutter, but do not open far
+_SECOND_COST, _UNSEEN_COST = 0.05, 3.0  # of a second voice, and of speech that comes from nobody in the picture
 _FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
-_CHANGES = np.array([[0, 3e-5, 0.03, 0.03], [2e-4, 0, 5e-4, 0.02], [0.03, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
+_CHANGES = np.array([[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
 """How likely a person goes from the state of a row to that of a column within a moment. Lips that
 begin to move as in talk nearly always make a sound."""
 
@@ -51,6 +58,8 @@ class Lips(NamedTuple):
 
     times_s: np.ndarray
     shape: np.ndarray
+    face_px: float = math.inf
+    """The usual height of the face, if it is known."""
 
 
 class Voices(NamedTuple):
@@ -102,17 +111,27 @@ def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray
         rests = _moments(np.full(steps, _MOST_MOTION[0]))
         return rests, np.zeros((2 * MOST_STEPS + 1, len(rests)))
     known = np.searchsorted(times_s, at_s + _GAP_S) > np.searchsorted(times_s, at_s - _GAP_S)
-    # In talk the lips open and close several times a second. A running median follows a smile or a yawn, but not that.
-    gap = np.interp(at_s, times_s, shape[:, 0])
-    flutter = np.minimum(np.abs(gap - np.median(_around(gap, STEPS_PER_S // 4 + 1), axis=-1)), _MOST_CM)
-    usual = _around(flutter, STEPS_PER_S // 2).mean(axis=-1)
-    motion = np.where(known, np.clip(_MOTION * np.log(usual / _TALK_CM + 1e-6), *_MOST_MOTION), _MOST_MOTION[0])
+    motion = np.where(known, _motion(np.interp(at_s, times_s, shape[:, 0]), lips.face_px), _MOST_MOTION[0])
 
     r = _fit().correlations
     moved = _levelled(lip_features(shape, times_s, start_s, steps) @ _fit().lips) * known[:, None] * (r / (1 - r**2))
     moved = np.pad(moved, ((MOST_STEPS, MOST_STEPS), (0, 0)))
     matches = [(moved[first : first + steps] * heard).sum(axis=1) for first in range(2 * MOST_STEPS + 1)]
     return _moments(motion), _moments(np.stack(matches))
+
+
+def _motion(gap: np.ndarray, face_px: float) -> np.ndarray:
+    """The evidence in each step that lips with this ``gap[steps]`` move as in talk."""
+    gap = gap * min(1.0, face_px / _SHARP_PX) ** _NOISE_POWER
+    # In talk the lips open and close several times a second. A running median follows a smile or a yawn, but not that.
+    flutter = np.minimum(np.abs(gap - np.median(_around(gap, _SYLLABLE_STEPS), axis=-1)), _MOST_CM)
+    flutter = _around(flutter, _FLUTTER_STEPS).mean(axis=-1) + 1e-9
+    # The landmarks of parted lips flutter by themselves, but do not go far. Neither do the lips of somebody who mumbles,
+    # so a flutter alone leaves the decision to the match.
+    far = np.minimum(np.ptp(_around(gap, STEPS_PER_S // 2), axis=-1) / _WIDE_CM, 1) ** 2 + 1e-9
+    clear = _MOTION * np.log(flutter * far / _TALK_CM)
+    faint = np.minimum(_MOTION * np.log(flutter / _FAINT_CM), _FAINT)
+    return np.asarray(np.clip(np.maximum(clear, faint), *_MOST_MOTION))
 
 
 def _delays(motion: np.ndarray, matches: np.ndarray) -> np.ndarray:

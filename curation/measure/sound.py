@@ -13,6 +13,7 @@ from pydantic import Field, model_validator
 
 from faceloom.curation.footage.sample_video import read_sound, sound_blocks
 from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.measure._roles import REVISION
 from faceloom.curation.measure._turns import lips_of, turns_around
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
@@ -105,13 +106,14 @@ class SoundConfig(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the speech detector, and of what compares lips and audio."""
+        turns = [f"turns {REVISION}"] if self.own_turns else []
         if not self.syncnet:
-            return [*super().weight_hashes(), LipSync.read(self.sync_fit).fingerprint]
+            return [*super().weight_hashes(), LipSync.read(self.sync_fit).fingerprint, *turns]
         from faceloom.curation.measure.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
         SyncNet(file)  # else a wrong file would stop only the workers
-        return [*super().weight_hashes(), file_sha256(file)]
+        return [*super().weight_hashes(), file_sha256(file), *turns]
 
     def load(self, device: str) -> "SoundTools":
         """The networks."""
