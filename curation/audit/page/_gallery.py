@@ -54,6 +54,8 @@ def kept_picture(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
     made = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
     index, tar = index_path(dataset, row[PART]), tar_path(dataset, row[PART])
     try:
+        if not index.is_file():
+            return made | {"note": f"{index} does not exist"}
         stored = read_field(tar, read_index(index).entry(row["clip_id"], "reference.jpg"))
         frame = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if stored else None
     except KeyError:

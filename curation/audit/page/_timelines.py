@@ -23,6 +23,7 @@ from faceloom.curation._time.words import label, reason
 from faceloom.curation.audit.page._sources import WITHHELD, unreadable
 from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills
 from faceloom.curation.audit.page.packing import pack_json
+from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
 from faceloom.shards._tracks import TAKEN_DOWN
@@ -133,6 +134,7 @@ def timelines(
     return {
         **_totals(account, examples, config),
         "listed": pack_json(listed),
+        "kept": _kept(table) if len(sources) == account.sources else None,
         "chunk": _CHUNK,
         "chunks": chunks,
         "pictures": [base64.b64encode(picture).decode("ascii") for picture in pictures],
@@ -162,6 +164,15 @@ def _totals(account: Account, examples: _Examples, config: CurationConfig) -> di
     for at, row in enumerate(totals["spent"]):
         row |= {"label": label(row["outcome"], row["because"], config), "example": examples.by_cause.get(at)}
     return totals
+
+
+def _kept(table: pa.Table) -> str | None:
+    """Source, start, end and sample of the kept stretches, packed. None if the page cannot have the rows of so many."""
+    kept = table.filter(pc.equal(table["outcome"], "kept"))
+    if len(kept) > MOST_ROWS:
+        return None
+    times_s = (kept[name].to_numpy().round(3).tolist() for name in ("t0_s", "t1_s"))
+    return pack_json([source_numbers(kept).tolist(), *times_s, kept["sample"].to_pylist()])
 
 
 def lost_samples(table: pa.Table, ledger: pa.Table) -> Flags:

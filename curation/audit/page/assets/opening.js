@@ -91,7 +91,7 @@ class Opening {
     const shown = gallery.some(({ picture }) => picture);
     const which = gallery.length < this.samples ? `${gallery.length} random samples of ${whole.format(this.samples)}` : "Every sample";
     return h("div", {},
-      h("header", {}, h("h2", {}, "What was kept"), shown ? h("p", { class: "unit" }, `${which}, cropped as stored`) : null),
+      h("header", {}, h("h2", {}, "What was kept"), shown ? h("p", { class: "unit" }, `${which}, cropped as in the shards`) : null),
       shown ? list : h("p", { class: "empty" }, gallery.length ? `No pictures: ${gallery[0].note}` : "Nothing: this dataset has no samples."));
   }
 
@@ -135,7 +135,7 @@ class Opening {
     const show = `Show ${howMany(cause.sources, "source")}`;
     const framed = stretch && stretch.picture !== null;
     const picture = framed
-      ? h("div", { class: "screen", onclick: () => this.#where(cause) }, frameOf(stretch, this.time.pictures), nameTag(source))
+      ? h("div", { class: "screen", onclick: () => this.#where(cause) }, frameOf(stretch, this.time.pictures), nameTag(example.source))
       : h("p", { class: "screen" }, `No frame${example?.note ? `: ${example.note}.` : " on this page."}`);
     // A number stays in one line with its unit, and a limit with its word.
     const sentence = why && why !== label ? why.replace(/(?<=\d) (?=%|px|s\b|cm)|(?<=\(m..imum) /g, "\u00a0") : "";
@@ -143,7 +143,7 @@ class Opening {
       h("div", { class: "about" },
         h("p", { class: "lost" }, h("strong", {}, time), " ", share),
         h("h3", { title: because }, capital(label)),
-        h("p", { class: "why", title: why }, source && !framed ? [h("bdi", { title: source }, source.split("/").at(-1)), sentence && ": "] : null, sentence),
+        h("p", { class: "why", title: why }, source && !(framed && source === example.source) ? [h("bdi", { title: source }, source.split("/").at(-1)), sentence && ": "] : null, sentence),
         h("p", { class: "links" },
           link(show, () => this.#where(cause), `${show}: ${label}`),
           card ? link("Adjust", () => card.reach(), `Adjust: ${label}`) : null)));

@@ -21,7 +21,7 @@ async function start() {
   const costs = new Costs(contents, decider);
   const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), costs.causes);
   await timelines.show(0);
-  const remaining = new Remaining(contents, decider, timelines);
+  const remaining = new Remaining(contents, decider);
   await remaining.read();
   const verdict = new Verdict(decider, state, datasets, remaining);
   const funnel = new Funnel(contents, decider, meanings, costs);

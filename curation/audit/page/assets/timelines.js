@@ -38,8 +38,7 @@ class Timelines {
     return this.show(0);
   }
 
-  // What _timelines.py packed for the source with this number.
-  drawn(number) {
+  #drawn(number) {
     const chunk = Math.floor(number / this.time.chunk);
     if (!this.chunks.has(chunk)) this.chunks.set(chunk, unpackJson(this.time.chunks[chunk]));
     return this.chunks.get(chunk).then((sources) => sources[number % this.time.chunk]);
@@ -51,7 +50,7 @@ class Timelines {
     const found = this.sources.filter(({ key, seconds }) => (!cause || seconds.has(at)) && key.toLowerCase().includes(text));
     if (cause) found.sort((a, b) => b.seconds.get(at) - a.seconds.get(at));
     const first = page * SOURCES_A_PAGE, sources = found.slice(first, first + SOURCES_A_PAGE);
-    const drawn = await Promise.all(sources.map(({ number }) => this.drawn(number)));
+    const drawn = await Promise.all(sources.map(({ number }) => this.#drawn(number)));
     if (turn !== this.turn) return;
     this.page = page;
     const before = new Map(this.shown.map((timeline) => [timeline.source, timeline]));
