@@ -7,9 +7,11 @@ import numpy as np
 from faceloom.curation.measure.insets import _SEEN, InsetFinder
 from faceloom.landmarks.landmarker import Box, Region
 
-# Shares of a line's length along which it must be visible to be a seam. Between two faces one is likely, and a wrong one
-# costs little. Elsewhere, a door frame or a shelf must not cut the picture.
+# Shares of a line's length along which it must be visible to be a seam. Between two faces one is likely.
+# Elsewhere, a door frame or a shelf must not cut the picture.
 _BETWEEN, _ELSEWHERE = 0.45, 0.85
+_NEAR = 12
+"""Between faces that are more than so many of their sizes apart, as on a stage, a seam is likely only in the middle half."""
 _GUTTER = 0.03
 """Widest border between two panels, as a share of the frame's width. Its near edge may be faint."""
 _FLAT = 1.5  # largest deviation along a line of a border, in levels
@@ -58,7 +60,9 @@ def _clearest(
         if not len(at):
             continue
         support = lines[axis][at, slice(*bounds[1 - axis])].mean(axis=1)
-        likely = ((at[:, None] - own[axis].mean()) * (inside[:, axis] - at[:, None]) > 0).any(axis=1)
+        ahead, apart = at[:, None] - own[axis].mean(), inside[:, axis] - own[axis].mean()
+        reach = np.where(np.abs(apart) > _NEAR * np.ptp(own[axis]), 0.25, 0.5) * np.abs(apart)
+        likely = (np.abs(ahead - apart / 2) < reach).any(axis=1)
         for cut in first[axis]:
             likely |= np.abs(at - cut) <= gutter
         support[support < np.where(likely, _BETWEEN, _ELSEWHERE)] = 0

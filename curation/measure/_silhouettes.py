@@ -62,8 +62,8 @@ class SilhouetteFinder:
 def others_in(mask: np.ndarray, region: Region, face: Box) -> list[Box]:
     """The boxes of the people in ``mask`` besides the one with ``face``, in source px.
 
-    ``mask`` (float32, any size) is the probability of a person in each part of ``region``. What is straight below the face
-    counts as its own body, because a desk or a caption often cuts that in two.
+    ``mask`` (float32, any size) is the probability of a person in each part of ``region``. What is straight above or
+    below the face counts as its own body: a desk or a caption often cuts that in two, and a logo above would cost headroom.
     """
     x, y, w, h = region
     size = np.maximum(1, np.round(np.array([w, h]) * _FACE_PX / face.width)).astype(int)
@@ -71,13 +71,12 @@ def others_in(mask: np.ndarray, region: Region, face: Box) -> list[Box]:
     count, labels = cv2.connectedComponents(people)
     thick = cv2.morphologyEx(people, cv2.MORPH_OPEN, _LIMB) > 0
     scale = size / (w, h)
-    column, row = ((np.array(face.centre) - (x, y)) * scale).astype(int).tolist()
-    column = max(0, column)
+    column = max(0, int((face.centre[0] - x) * scale[0]))
     face_area = face.area * scale.prod()
     parts: list[np.ndarray] = []
     for label in range(1, count):
         blob = labels == label
-        own = blob[max(0, row) :, max(0, column - _FACE_PX // 2) : column + _FACE_PX // 2].any()
+        own = blob[:, max(0, column - _FACE_PX // 2) : column + _FACE_PX // 2].any()
         parts += _beyond_dips(blob, thick, column, _ABOVE * face_area) if own else [blob & thick]
     parts = [part for part in parts if part.sum() >= _WHOLE * face_area]
     rects = np.array([cv2.boundingRect(part.astype(np.uint8)) for part in parts]).reshape(-1, 2, 2)

@@ -60,6 +60,14 @@ def test_slides_beside_a_lone_speaker_are_another_panel_but_a_door_frame_is_not(
     assert 788 <= panel(picture, face(400, 300))[2] <= 800
 
 
+@pytest.mark.parametrize(("edge", "is_seam"), [(640, True), (1000, False)])
+def test_on_a_wide_stage_a_short_edge_is_a_seam_only_near_the_middle(edge, is_seam):
+    picture = np.full((720, 1280, 3), 60, np.uint8)
+    picture[:430, edge:] = 140
+    left = panel(picture, Box(1100, 200, 1150, 260), Box(130, 200, 180, 260))[0]
+    assert left >= edge if is_seam else left == 0
+
+
 def cropped(subject, large=(), clip_id="clip"):
     return crop_apart(subject, large, [], lambda each: sample_crop(each, clip_id, CropConfig(), 0.15), CropConfig())
 
