@@ -13,7 +13,7 @@ from faceloom.curation.measure.hands import hand_before
 from faceloom.curation.measure.motion import pose_ratio
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.table import RULES
-from faceloom.curation.steps.candidates import Candidate, FollowedClip
+from faceloom.curation.steps.candidates import Candidate, FollowedClip, _view
 from faceloom.curation.steps.census import Census
 from faceloom.curation.steps.examine import Trace, hand_looks
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
@@ -132,27 +132,28 @@ def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
 def _of_window(rule: str, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig) -> Evidence:
     frames, part = np.arange(window.start, window.stop), slice(window.start, window.stop)
     track, record = clip.track, clip.track.record.frames(part)
+    view = _view(clip, (window.start, window.stop), window.crop, config)
     if rule in _ANGLES:
         axis, what = _ANGLES[rule]
-        angles = head_pose_deg(record.pose)[:, axis]
+        angles = head_pose_deg(view.pose)[:, axis]
         level = np.nanmedian(angles) if rule == "pitch" else 0.0
         return _limited(frames, what, np.abs(angles - level), threshold)
     match rule:
         case "pose":
-            return _limited(frames, "largest angle over its default limit", pose_ratio(record.pose), threshold)
+            return _limited(frames, "largest angle over its default limit", pose_ratio(view.pose), threshold)
         case "speed":
-            speed = np.append(np.nan, angular_speed_deg_s(record.pose, clip.sampling.fps))
+            speed = np.append(np.nan, angular_speed_deg_s(view.pose, clip.sampling.fps))
             return _limited(frames, "speed of the head, degrees per second", speed, threshold)
         case "occluded":
-            covered = occluded(track.skin[part], track.forehead[part], config.occlusion, record.pose)
+            covered = occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose)
             return _flagged(frames, "1 where something covers the face", covered)
         case "face_outside":
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             away = np.zeros(len(frames), bool)
-            away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), clip.census.content)
+            away[record.found] = outside(np.array([[b.x0, b.y0, b.x1, b.y1] for b in boxes]), view.picture)
             return _flagged(frames, "1 where part of the face is out of frame", away)
         case "frozen":
-            change = np.where(np.isfinite(track.change[part]), track.change[part], np.nan)
+            change = np.where(np.isfinite(view.change), view.change, np.nan)
             still = np.nextafter(config.quality.still_change, np.inf)  # a repeat may change by just that much
             return _limited(frames, "change of the image, levels", change, float(still), at_most=False)
         case "blurred":

@@ -82,11 +82,10 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
 
 def face_in(crop: CropWindow, subject: Subject) -> dict[str, float]:
     """The statistics of the face's size and place, with ``crop`` as the picture."""
-    x0, x1 = crop.shown
     return {
         "face_height_px": subject.face_px,
         "face_frame_share": subject.face_px / crop.h,
-        "outside_share": outside_share(subject.boxes, (x0, crop.y, x1 - x0, crop.h)),
+        "outside_share": outside_share(subject.boxes, crop._region),
     }
 
 

@@ -66,6 +66,12 @@ class CropWindow:
         return max(self.x, self.columns[0]), min(self.x + self.w, self.columns[1])
 
     @property
+    def _region(self) -> Region:
+        """The part of the source that the crop shows."""
+        x0, x1 = self.shown
+        return x0, self.y, x1 - x0, self.h
+
+    @property
     def pad_share(self) -> float:
         """Share of the crop's width that black bars fill."""
         x0, x1 = self.shown

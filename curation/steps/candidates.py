@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import isnan
+from typing import NamedTuple
 
 import numpy as np
 
@@ -22,7 +23,7 @@ from faceloom.curation.steps.census import Census
 from faceloom.curation.steps.sampling import Sampling
 from faceloom.curation.steps.track import Track
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
-from faceloom.landmarks.landmarker import Box, landmark_box
+from faceloom.landmarks.landmarker import Box, Region, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 
 Span = tuple[int, int]
@@ -219,16 +220,10 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
     avoid = [box for heads in aside.values() for box in heads]
     subject = Subject(boxes, face_px, census.content, avoid)
     crop, framing, others = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
-    change = track.change[part]
-    # The default crop is judged by the source around it, as in datasets that are already begun.
-    if clip.neighbours is None and not config.export.sizes:
-        framing["outside_share"] = outside_share(boxes, census.content)
-    else:
-        framing |= face_in(crop, subject)
-        change = change if track._face_change is None else np.minimum(change, track._face_change[part])
-    metric = metric_landmarks(record.points, width, height, clip.canonical).points
+    view = _view(clip, window, crop, config)
+    framing |= face_in(crop, subject) if view.of_crop else {"outside_share": outside_share(boxes, view.picture)}
     statistics = motion_statistics(
-        record.points, metric, record.blendshapes, record.pose, width, height, clip.sampling.fps
+        record.points, view.metric, record.blendshapes, view.pose, width, height, clip.sampling.fps
     )
     statistics |= (
         identity
@@ -236,16 +231,45 @@ def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], con
         | {
             "face_crop_share": face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
-            "frozen_share": float(np.mean(change[1:] <= config.quality.still_change)),
+            "frozen_share": float(np.mean(view.change[1:] <= config.quality.still_change)),
             "sharpness": float(np.nanmedian(track.sharpness[part])),
             "occluded_share": float(
-                occluded(track.skin[part], track.forehead[part], config.occlusion, record.pose).mean()
+                occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose).mean()
             ),
             "upscale": crop.upscale,
             "pad_share": crop.pad_share,
         }
     )
     return Candidate(*window, crop, interpolate_missing(record, config.character.max_gap), statistics, others=others)
+
+
+class _View(NamedTuple):
+    """What the rules see of a window's T frames: the ``picture`` in source px, which may be the crop; and the head's
+    ``pose[T, 4, 4]``, its ``metric[T, 478, 3]`` points in cm and the ``change[T]`` in that picture.
+    """
+
+    of_crop: bool
+    picture: Region
+    pose: np.ndarray
+    metric: np.ndarray
+    change: np.ndarray
+
+
+def _view(clip: FollowedClip, window: Span, crop: CropWindow, config: CurationConfig) -> _View:
+    """The default crop is judged by the source around it, because that decides what begun datasets keep."""
+    track, part = clip.track, slice(*window)
+    record, change = track.record.frames(part), track.change[part]
+    if clip.neighbours is None and not config.export.sizes:
+        metric = metric_landmarks(record.points, record.width, record.height, clip.canonical).points
+        return _View(False, clip.census.content, record.pose, metric, change)
+    # The camera looks at the middle of the crop. To that of the whole frame, a face at its side seems turned by 12°.
+    _, _, w, h = clip.census.content
+    centre = np.array([(crop.x + crop.w / 2) / record.width, (crop.y + crop.h / 2) / record.height, 0])
+    centred = (record.points - centre) * [record.width / w, record.height / h, record.width / w] + [0.5, 0.5, 0]
+    pose, metric = metric_landmarks(centred, w, h, clip.canonical)
+    if track._face_change is not None:
+        change = np.minimum(change, track._face_change[part])
+    return _View(True, crop._region, pose, metric, change)
 
 
 def _crop(

@@ -82,6 +82,15 @@ def test_a_face_that_walks_out_of_the_crop_is_outside(man, tmp_path):
     assert decided[0][0].outcome.rule == "face_outside"
 
 
+def test_the_angles_of_the_head_do_not_depend_on_its_place_in_the_source(man, tmp_path):
+    angles = []
+    for left in (0, 200):
+        frames = np.pad(talking(man, 4.25), ((0, 0), (0, 0), (left, 200 - left), (0, 0)), mode="edge")
+        statistics = decide(tmp_path, frames, "motion.max_yaw_deg=90", "motion.max_roll_deg=90")[0][0].statistics
+        angles.append([statistics[name] for name in ("yaw_p95_deg", "pitch_median_deg", "roll_p95_deg")])
+    assert angles[0] == pytest.approx(angles[1], abs=2)
+
+
 def test_in_a_zoom_each_window_has_its_own_size_judged(man, tmp_path):
     talk = talking(man, 10)
     scales = np.interp(np.arange(len(talk)), [65, 85], [0.7, 1.1])
