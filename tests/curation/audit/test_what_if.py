@@ -288,3 +288,12 @@ def test_bad_use_is_told_with_its_remedy(dataset: Path, tmp_path: Path, run: Run
     assert (code, "nearest is motion.max_yaw_deg" in err) == (2, True)
     code, _, err = run("what-if", tmp_path / "nowhere")
     assert (code, "no readable dataset" in err) == (2, True)
+
+
+@pytest.mark.parametrize(
+    ("least", "other_in_crop", "now"), [(0.25, 0.0, "unknown"), (0.18, 0.0, "kept"), (0.25, np.nan, "kept")]
+)
+def test_a_crop_of_a_build_that_is_now_too_wide_is_to_be_made_again(least, other_in_crop, now):
+    """Only where every second is taken are other people looked for, and only there does this setting limit the crop."""
+    clip = decided(face_crop_share=0.2, other_in_crop=other_in_crop)
+    assert now_of(asked(clip, ("character.min_face_window_share", least))) == now
