@@ -12,6 +12,7 @@ Faces are tracked once. Their lips and audio are then mixed into dialogues of 30
 - `overlap`: a dialogue in which the listener joins in for 2 to 4 s of each long turn, 6 dB softer to 3 dB louder.
 - `2 s, N dB`: the same for just 2 s, with a second voice that is so much louder than the first.
 - `small face`: as `overlap`, but the other person's lips are tracked in a copy in H.264 in which the face is 32 px tall.
+- `all the time`: both talk throughout, one of them up to 12 dB softer.
 - `dubbed`: one person who talks all the time, with the audio of another. It is only in the second table.
 
 Windows last 4 s, and begin every second. Roles are scored where one person has all the speech of a window, which lasts at
@@ -64,7 +65,7 @@ from faceloom.weights.models import model_path
 
 LEVELS_DB = {"2 s, -12 dB": -12, "2 s, -6 dB": -6, "2 s, 0 dB": 0, "2 s, +6 dB": 6}
 OVERLAPPING = ("overlap", *LEVELS_DB, "small face")
-KINDS = ("dialogue", "off screen", "mouthing", "offset", *OVERLAPPING)
+KINDS = ("dialogue", "off screen", "mouthing", "offset", *OVERLAPPING, "all the time")
 SMALL_PX = 32
 LENGTH_S, WINDOW_S, FPS = 30, 4, 12
 TIMES_S = np.arange(LENGTH_S * FPS) / FPS
@@ -111,8 +112,8 @@ def main() -> None:
             counts += score(mixture, [] if kind == "off screen" else other.lips, finder)
             length_s += 2 * LENGTH_S
         print(row(kind, counts), flush=True)
-        together += counts if kind in OVERLAPPING else Counter()
-    print(row("all overlaps", together))
+        together += counts if kind == "overlap" or kind in LEVELS_DB else Counter()
+    print(row("2 to 4 s, all", together))
     print(f"{(time.process_time() - began) / length_s:.3f} CPU seconds for a second of one person")
     print(f"{'':<14}{'windows':>8}{'pass':>7}{'by the shot':>13}")
     for kind in ("dialogue", "off screen", "mouthing", "offset", "dubbed"):
@@ -150,6 +151,8 @@ def mixtures(
         floor, gains = _floor(random, kind)
         if kind == "dubbed":
             floor, gains = np.ones_like(floor), np.ones_like(gains) * [[0], [1]]
+        if kind == "all the time":
+            floor, gains = np.ones_like(floor), np.ones_like(gains) * [[1], [10 ** (random.uniform(-12, 0) / 20)]]
         lips, sound, heard = [], np.zeros(LENGTH_S * SOUND_RATE, np.float32), []
         for video, has_floor, gain in zip(pair, floor, gains, strict=True):
             begin_s = random.uniform(0, len(video.sound) / SOUND_RATE)

@@ -55,6 +55,8 @@ LABELS = {
     "still_lips": "speech with still lips",
     "voice": "voice does not match the lips",
     "out_of_sync": "audio out of sync",
+    "speaker_overlap": "two people speak at once",
+    "speaker_listens": "somebody else speaks",
     "hand": "hand in front of the face",
     "text": "text in the crop",
     "face_text": "text on the face",
@@ -80,7 +82,7 @@ def label(outcome: str, rule: str | None, config: CurationConfig | None = None) 
         return "to be curated again"
     for declared in declarations(config):
         for limit in declared.limits:
-            if declared.column(limit.rule) == rule:
+            if declared.column(limit.rule) == rule and rule not in LABELS:
                 return f"{limit.rule.replace('_', ' ')} ({declared.name})"
     return LABELS.get(rule, rule) if rule else outcome
 

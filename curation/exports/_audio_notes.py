@@ -20,6 +20,7 @@ def audio_notes(plan: ExportPlan, clips: int, with_words: int) -> Iterator[str]:
     if plan.target.speech is not None and with_words < clips:
         if "transcript" in config.measures or find_measure(plan.dataset, "transcript") is not None:
             why = "their speech could not be made out, or was not transcribed when they were cut"
+            why = f"they have another voice, {why}" if plan.record.other_voices else why
         else:
             command = f"faceloom measure {shlex.quote(str(plan.dataset))} --measure transcript"
             why = f"run `{command}`, then export to a new folder"

@@ -1,19 +1,15 @@
-"""What is said in a dataset's clips and by whom, and how each model wants spoken words in its prompt."""
+"""What is said in a dataset's clips, and how each model wants spoken words in its prompt."""
 
 import re
 import unicodedata
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from pathlib import Path
-from typing import Any
 
-from faceloom.curation.ledger import read_fragments
-from faceloom.curation.measure import _roles
+from faceloom.curation._measured import measured_rows
 from faceloom.curation.measure._said import LANGUAGE_COLUMN, WORDS_COLUMN, Transcript, Word
 from faceloom.errors import UserError
-from faceloom.shards._measures import find_measure, read_part
-from faceloom.shards.dataset import DatasetRecord, ledger_path
 
-__all__ = ["Transcript", "Word", "prompt", "shared_audio", "tells_speech", "transcripts"]
+__all__ = ["Transcript", "Word", "prompt", "tells_speech", "transcripts"]
 
 _MEASURE = "transcript"
 _CODES = (
@@ -43,7 +39,7 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
     """
     wanted, found = set(clip_ids), {}
-    for row in _measured(dataset, part, _MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
+    for row in measured_rows(dataset, part, _MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
         if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
             try:
                 found[row["clip_id"]] = Transcript.from_json(row.get(LANGUAGE_COLUMN) or "", row[WORDS_COLUMN])
@@ -52,30 +48,6 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
                     f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure {_MEASURE} writes it ({error})"
                 ) from None
     return found
-
-
-def shared_audio(dataset: Path, part: int) -> dict[str, str]:
-    """The clips of ``part`` in which the measure ``speaker`` has found another voice, each with the reason.
-
-    Raises :class:`UserError` if the measuring is unfinished.
-    """
-    rows = _measured(dataset, part, _roles.MEASURE, [_roles.LISTENING_COLUMN, _roles.OVERLAP_COLUMN])
-    return {row["clip_id"]: reason for row in rows if (reason := _roles.other_voice(row))}
-
-
-def _measured(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
-    """The rows of ``part`` with the ``columns`` of a measure, from curation or from ``faceloom measure``; else none."""
-    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *columns])
-    if columns[0] not in table.column_names:
-        record = find_measure(dataset, measure)
-        if record is None or not set(columns) <= {column.name for column in record.columns}:
-            return []
-        if why := record.shortfall(DatasetRecord.load(dataset)):
-            raise UserError(why)
-        if part >= len(record.parts):
-            return []
-        table = read_part(dataset, record, part)
-    return list(table.to_pylist())
 
 
 def prompt(convention: str | None, caption: str, said: Transcript | None) -> str:

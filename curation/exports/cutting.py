@@ -70,6 +70,8 @@ class KeptClip:
     said: Transcript | None = None
     unfit: str | None = None
     """Why the clip is left out, if that is known before it is cut."""
+    one_voice: bool = False
+    """Whether it is also left out if it is longer than its sample, and has another voice there."""
 
 
 @dataclass(frozen=True)
@@ -133,6 +135,10 @@ class ClipCutter:
         source = self._sources.open(kept.clip)
         try:
             take = self._take(kept, source, clock)
+            if other_voice := take.meta.get("other_voice"):
+                if kept.one_voice:
+                    raise UnfitError(other_voice)
+                kept = replace(kept, said=None)
             with clock.step("sound"):
                 track = None if target.track is None else self._sound(take, 0, *target.track)
                 if "sound" in target.parts:

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import Field
 
+from faceloom.curation._other_voices import shared_audio
 from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
@@ -18,7 +19,7 @@ from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
-from faceloom.curation.exports._words import shared_audio, transcripts
+from faceloom.curation.exports._words import transcripts
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment
@@ -112,8 +113,9 @@ class ExportPlan:
                 clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
                 if self.target.hears:
                     reasons = unfit_audio(self.dataset, part, sound)
-                    reasons |= {} if self.record.other_voices else shared_audio(self.dataset, part)
-                    clips = [replace(clip, unfit=reasons.get(clip.clip_id)) for clip in clips]
+                    alone = not self.record.other_voices
+                    reasons |= shared_audio(self.dataset, part) if alone else {}
+                    clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
                 yield part, clips
 
 

@@ -30,6 +30,7 @@ MOMENT_S = _STEPS / STEPS_PER_S
 _REST, _MOUTHING, _SECOND, _MAIN = range(4)
 _MOST_OTHERS = 3  # the states of all people multiply
 _DOUBT = 0.1  # the probability from which on two moving mouths count as two voices
+_ALIKE = 0.6  # the correlation from which on two mouths are pictures of one
 _GAP_S = 0.3  # further from a frame with the face, nothing is known of the lips
 
 # The match is a local correlation of lips and audio. It averages 0 for another person's voice.
@@ -47,6 +48,7 @@ _SHARP_PX, _NOISE_POWER = 64, 0.7  # the landmarks of a smaller face are noisy, 
 _MOTION, _MOST_MOTION = 6.0, (-10.0, 7.0)  # for each factor e in the flutter
 _FAINT = -2.0  # the most for lips that flutter, but do not open far
 _SECOND_COST, _UNSEEN_COST = 0.05, 3.0  # of a second voice, and of speech that comes from nobody in the picture
+_MOUTHING_COST = 0.5  # without it, a second voice that goes on for long would pass for lips that make no sound
 _FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
 _CHANGES = np.array([[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
 """How likely a person goes from the state of a row to that of a column within a moment. Lips that
@@ -80,7 +82,7 @@ def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: 
     heard = _levelled(sound_features(sound) @ _fit().sound)
     steps = len(heard)
     speech = _moments(speech_in_steps(probabilities, steps))
-    seen = [_evidence(lips, heard, start_s) for lips in others]
+    seen = [_evidence(lips, heard, start_s) for lips in others if not _same_person(own, lips, start_s, steps)]
     talkative = sorted(seen, key=lambda each: -np.maximum(each[0], 0) @ speech)[:_MOST_OTHERS]
     motion, matches = map(np.stack, zip(_evidence(own, heard, start_s), *talkative, strict=True))
     match = matches[np.arange(len(matches)), _delays(motion, matches)]
@@ -98,6 +100,23 @@ def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: 
 @cache
 def _fit() -> LipSync:
     return LipSync.read()
+
+
+def _same_person(one: Lips, other: Lips, start_s: float, steps: int) -> bool:
+    """Whether the lips move alike in these ``steps``, as do those of a speaker and of the screen behind the stage."""
+    at_s = start_s + np.arange(steps) / STEPS_PER_S
+    quick = []
+    for lips in (one, other):
+        found = np.isfinite(lips.shape[:, 0])
+        if not found.any():
+            return False
+        gap = np.interp(at_s, lips.times_s[found], lips.shape[found, 0])
+        quick.append(np.clip(gap - _around(gap, _SYLLABLE_STEPS).mean(axis=-1), -2 * _MOST_CM, 2 * _MOST_CM))
+    # A short movement is too often alike by chance.
+    if min(np.sum(np.abs(each) > _MOST_CM) for each in quick) < STEPS_PER_S:
+        return False
+    shared = np.correlate(np.pad(quick[0], STEPS_PER_S // 2), quick[1]).max()  # a screen may be late
+    return bool(shared > _ALIKE * np.linalg.norm(quick[0]) * np.linalg.norm(quick[1]))
 
 
 def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray, np.ndarray]:
@@ -158,7 +177,7 @@ def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tup
     each = np.stack(
         [
             np.zeros_like(motion),
-            talks,
+            talks - _MOUTHING_COST,
             talks + _for_voice(match, _SECOND_MATCH) - _SECOND_COST,
             talks + _for_voice(match, _MAIN_MATCH),
         ]

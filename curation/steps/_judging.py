@@ -87,5 +87,5 @@ class Judge:
         """``window`` with the first of the longer ones around it that passes, if ``window.longer_s`` asks for that."""
         if not self.config.window.longer_s:
             return window
-        passing = (each for each in longer_candidates(self.clip, window, self.config) if self.passed(each))
+        passing = filter(None, map(self.passed, longer_candidates(self.clip, window, self.config)))
         return replace(window, longer=next(passing, None))

@@ -23,6 +23,7 @@ from faceloom.curation.measure.spans import runs_of
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps._judging import Judge
+from faceloom.curation.steps._onlookers import onlookers
 from faceloom.curation.steps._people import Looks, Person, look_at, people_of
 from faceloom.curation.steps._tiles import Loss, Tiling, tile, too_short
 from faceloom.curation.steps.candidates import Candidate, FollowedClip, Span, track_statistics
@@ -220,7 +221,12 @@ def _lanes(
             nobody[start:stop] = False
             lanes.append(part.lane(number, (shot[0] + start, shot[0] + stop)))
             _follow(clip, lanes[-1], person, looks, reader, tools, config, clock)
-    _tile(lanes, reader, tools, config, clock)
+    more: list[Shot] = []
+    if any(lane.tiling.losses[0] is None for lane in lanes):
+        followed = [lane.followed.census for lane in lanes if lane.followed is not None]
+        with clock.step("landmarks"):
+            more = onlookers(followed, part.probed, sampling, reader, tools.finder, tools.canonical, config)
+    _tile(lanes, more, reader, tools, config, clock)
     empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
     return lanes + [part.lost((shot[0] + a, shot[0] + b), empty) for a, b in runs_of(nobody)]
 
@@ -283,8 +289,15 @@ def _best_sizes(census: Census, config: CurationConfig) -> dict[str, float]:
     return {"face_height_px": float(usual.max()), "face_frame_share": float(usual.min()) / census.content[3]}
 
 
-def _tile(lanes: list[Lane], reader: FrameReader, tools: "FaceTools", config: CurationConfig, clock: StepClock) -> None:
-    """Fill those lanes of a shot with windows that have broken no rule so far."""
+def _tile(
+    lanes: list[Lane],
+    more: list[Shot],
+    reader: FrameReader,
+    tools: "FaceTools",
+    config: CurationConfig,
+    clock: StepClock,
+) -> None:
+    """Fill those lanes of a shot with windows that have broken no rule so far. ``more`` show other people."""
     seen = [
         (lane, Shot(lane.probed, lane.sampling.times_s, lane.sampling.fps, lane.followed.track.record, tools.canonical))
         for lane in lanes
@@ -294,7 +307,7 @@ def _tile(lanes: list[Lane], reader: FrameReader, tools: "FaceTools", config: Cu
         assert lane.followed is not None
         if lane.tiling.losses[0] is not None:
             continue
-        others = [shot for other, shot in seen if other is not lane]
+        others = [shot for other, shot in seen if other is not lane] + more
         measures = tools.measures(config)
         judge = Judge(lane.followed, lane.probed, reader, lane.statistics, measures, config, clock, others=others)
         with clock.step("motion"):

@@ -15,6 +15,7 @@ from faceloom.curation.footage.sample_video import encode_sample, read_sound
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure._framing import as_sample
+from faceloom.curation.measure._roles import other_voice
 from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.steps.candidates import Candidate
 from faceloom.curation.steps.sampling import Sampling
@@ -134,6 +135,8 @@ def draft_of(
             "crop_xywh": [longer.x, longer.y, longer.w, longer.h],
             "valid_x0x1": list(longer.valid_x0x1),
         }
+        if reason := other_voice(best.longer.statistics):
+            meta["longer"]["other_voice"] = reason
     if config.export.sizes:
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:

@@ -27,6 +27,7 @@ from faceloom.curation.measure.window import pad_to_window
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.steps._judging import Judge
+from faceloom.curation.steps._onlookers import onlookers
 from faceloom.curation.steps._pauses import in_pauses
 from faceloom.curation.steps._survey import Lane, chosen_windows, costliest, is_surveyed, stretches_of, survey
 from faceloom.curation.steps.candidates import (
@@ -265,7 +266,19 @@ def _examine(
                 found, windows = calmer, best_windows(calmer, statistics, config)
 
     measures = tools.measures(config)
-    judge = Judge(followed, probed, reader, dict(statistics), measures, config, clock, all_statistics=all_statistics)
+    with clock.step("landmarks"):
+        others = onlookers([census], probed, sampling, reader, tools.finder, tools.canonical, config) if windows else []
+    judge = Judge(
+        followed,
+        probed,
+        reader,
+        dict(statistics),
+        measures,
+        config,
+        clock,
+        all_statistics=all_statistics,
+        others=others,
+    )
     if windows and (all_statistics or judge.broken(windows[0]) is None):
         best = best_measured(found, statistics, config, judge.measured)
         if config.export.seconds and judge.broken(best[0]) is None:

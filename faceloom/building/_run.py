@@ -20,6 +20,7 @@ from faceloom.building._hardware import Hardware, flow_settings, memory_note, po
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._transcripts import LateTranscripts
+from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports import plan as exports
@@ -103,7 +104,11 @@ class Build:
             exported, of_export = (None, []) if request.target is None else self._export(request.target)
             result = result_of(request, exported)
             following = next_command(result, request.target, self._config)
-        self._say(["", *yield_lines(result, self._config), *of_export, f"next: {following}"])
+            marked = samples_with_other_voice(request.dataset) if request.target is None else None
+        voices = (
+            [f"note: transcripts, and exports for models that train on audio, leave out {marked}"] if marked else []
+        )
+        self._say(["", *yield_lines(result, self._config), *voices, *of_export, f"next: {following}"])
         return result
 
     @contextmanager

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from rich.console import Console
 
+from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.adding._columns.plan import MeasurePlan, prepare
 from faceloom.curation.adding._columns.result import Measured, repack_line
 from faceloom.curation.adding._columns.run import MeasureRunner
@@ -80,6 +81,8 @@ def carry_out(
             record = MeasureRunner(plan, report).run()
         results[name] = Measured.of(root, record)
         say("\n".join(results[name].lines(root)))
+        if plan.skips_other_voices and (skipped := samples_with_other_voice(root)):
+            say(f"  not transcribed: {skipped}")
     if line := repack_line(root, list(results.values())):
         say(f"to drop the samples that failed or break a limit: {line}")
     return results

@@ -48,6 +48,11 @@ class MeasurePlan:
         left = set(self.left)
         return sum(file.samples for file in self.base.shards if file.part in left)
 
+    @property
+    def skips_other_voices(self) -> bool:
+        """Whether samples with another voice get no values: their words would be taken for the person's."""
+        return self.record.name == "transcript"
+
     def pool_size(self, resources: Mapping[str, float]) -> int:
         """How many workers fit into a cluster with ``resources``. Raises :class:`UserError` if none does."""
         return _fitting(face_pool(self.config), "run.face", resources, 1, worker_gib(self.config, False)[0])

@@ -119,9 +119,11 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         plan, pool = self._plan, face_pool(self._plan.config)
         arguments = str(plan.dataset.absolute()), ray.put(plan.own), plan.config.storage, pool.recycle_mib
         parts = stored_samples(plan.dataset, plan.base, plan.left)
+        if plan.skips_other_voices:
+            parts = ((part, with_speakers(plan.dataset, part, samples)) for part, samples in parts)
         return self._one_pool(
             plan.record.name,
-            ((part, with_speakers(plan.dataset, part, samples)) for part, samples in parts),
+            parts,
             partial(start_worker, _MeasureWorker, pool, *arguments),
             "measure",
             pool.model_copy(update={"deadline_s": pool.deadline_s + plan.own.window_s}),

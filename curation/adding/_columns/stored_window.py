@@ -8,14 +8,14 @@ from typing import Any
 
 import numpy as np
 
+from faceloom.curation._measured import measured_rows
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.ledger import read_fragments
-from faceloom.curation.measure._roles import LISTENING_COLUMN, OVERLAP_COLUMN
+from faceloom.curation.measure._roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation.measure.view import SOUND_RATE, Window
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layer_plan import _base_files, _samples, begun
 from faceloom.shards.layer_work import whole_video
@@ -36,7 +36,7 @@ class StoredSample:
     entries: Mapping[str, Entry]
     tokens: Mapping[str, tuple[str, Entry]]
     statistics: Mapping[str, float] = field(default_factory=dict)
-    """What curation has found out about who speaks, by ledger column."""
+    """What is known about who speaks, by ledger column."""
 
 
 def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> Iterator[tuple[int, list[StoredSample]]]:
@@ -62,8 +62,8 @@ def stored_samples(root: Path, base: DatasetRecord, parts: Collection[int]) -> I
 
 def with_speakers(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
     """The samples of ``part`` with their ``statistics``. A sample alone does not show that a neighbour speaks, too."""
-    (table,) = read_fragments([ledger_path(root, part)], ["clip_id", LISTENING_COLUMN, OVERLAP_COLUMN])
-    rows = {row["clip_id"]: {k: v for k, v in row.items() if k != "clip_id" and v} for row in table.to_pylist()}
+    found = measured_rows(root, part, MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
+    rows = {row["clip_id"]: {k: v for k, v in row.items() if k != "clip_id" and v} for row in found}
     return [replace(sample, statistics=rows.get(sample.clip_id, {})) for sample in samples]
 
 

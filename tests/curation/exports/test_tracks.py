@@ -33,6 +33,18 @@ def flashing(folder, times, late_s=0.0, more=None):
     return dataset
 
 
+def test_another_voice_beside_the_sample_costs_only_a_longer_clip_with_audio(tmp_path):
+    longer = {"pts_s": [0.4, 6.32], "crop_xywh": list(CROP), "valid_x0x1": [0, 720], "other_voice": "two speak"}
+    longer["framed"] = {"crop_xywh": list(CROP), "size": list(SIZE)}
+    dataset = flashing(tmp_path, RATES[25], more={"longer": longer})
+    told = [
+        export(dataset, tmp_path / f"{target}{frames}", target, frames)[0][0]
+        for target, frames in (("ltx2", 121), ("ltx2", 25), ("musubi", 81))
+    ]
+    assert [row["outcome"] for row in told] == ["left out", "exported", "exported"]
+    assert told[0]["message"] == "two speak"
+
+
 def flashes_and_beeps(out, target, clip_id):
     """The times of both in an exported clip, in frames."""
     with av.open(str(out / target.file("video", clip_id))) as container:

@@ -8,14 +8,20 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.building._request import Request
+from faceloom.config import load
+from faceloom.curation._other_voices import samples_with_other_voice
+from faceloom.curation._time.words import label
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._words import Transcript, Word, prompt
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure._own import Ready
-from faceloom.curation.measure._roles import LISTENS, OVERLAPS
+from faceloom.curation.measure._own import Own, Ready
+from faceloom.curation.measure._roles import LISTENS, OVERLAPS, REVISION
 from faceloom.curation.measure._speaker import Speaker
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
+from faceloom.curation.preflight import _fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
@@ -99,6 +105,28 @@ def test_two_seconds_of_a_second_voice_are_found(tmp_path, broken):
     assert [broken(window(0, start_s)) for start_s in (5, 10, 15)] == [None, "speaker_overlap", None]
 
 
+def test_a_soft_voice_that_goes_on_for_long_is_found(tmp_path, broken):
+    soft = person(1, (0, 20))
+    window = scene(tmp_path, [person(0, (0, 20)), soft._replace(sound=soft.sound / 4)])
+    assert {broken(window(0, start_s)) for start_s in (0, 4, 8, 12, 16)} == {"speaker_overlap"}
+
+
+def test_neither_jitter_of_parted_lips_nor_short_smiles_are_a_second_voice(tmp_path):
+    quiet = person(1)
+    jitter = REST + np.random.default_rng(0).normal(0.4, 0.05, quiet.lips.shape)
+    smiles = REST + (quiet.times_s % 1.2 < 0.5)[:, None] * [0.7, 1, 0.3]
+    for lips in (jitter, smiles):
+        window = scene(tmp_path, [person(0, (0, 20)), quiet._replace(lips=lips)])
+        assert {SPEAKER(window(0, start_s))["speaker_overlap_s"] for start_s in (0, 8, 16)} == {0}
+
+
+def test_a_screen_that_shows_the_speaker_is_no_second_voice(tmp_path):
+    speaker = person(0, (0, 20))
+    screen = speaker._replace(times_s=speaker.times_s + 1 / FPS, sound=0 * speaker.sound)
+    window = scene(tmp_path, [speaker, screen])(0, 8)
+    assert (role(window), SPEAKER(window)["speaker_overlap_s"]) == ("speaking", 0)
+
+
 def test_a_voice_off_screen_and_silence(tmp_path, broken):
     window = scene(tmp_path, [person(0, (0, 6))], [person(1, (6, 14))])
     assert [role(window(0, start_s)) for start_s in (1, 8, 15)] == ["speaking", "listening", "silent"]
@@ -160,6 +188,41 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
         assert [clip.unfit for clip in kept] == [None] * 4
     with pytest.raises(UserError, match=r"holds another export: .* without --other-voices"):
         clips("ltx2", "own", other_voices=True)
+
+
+def test_the_user_is_told_how_many_samples_have_another_voice(tmp_path):
+    write_whole_dataset(tmp_path, [[decided(number) for number in range(4)]])
+    assert samples_with_other_voice(tmp_path) is None
+    ledger = pq.read_table(ledger_path(tmp_path, 0)).append_column("speaker_listening_s", [[0.4, 3.0, 0.0, 1.0]])
+    ledger = ledger.append_column("speaker_overlap_s", [[0.0, 0.0, 2.0, 2.0]])
+    pq.write_table(ledger, ledger_path(tmp_path, 0))
+    assert samples_with_other_voice(tmp_path) == f"3 samples with another voice (2 × {OVERLAPS}, 1 × {LISTENS})"
+    request = Request(tmp_path, tmp_path, "ltx2")
+    assert label("rejected", "speaker_overlap", request.settings(request.target_settings())) == OVERLAPS
+
+
+def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
+    dataset = tmp_path / "dataset"
+    write_whole_dataset(dataset, [[decided(number) for number in range(2)]])
+    words = Transcript("en", (Word(" Hello", 0.5, 1.0),), (0.0, 4.0)).to_json()
+    ledger = pq.read_table(ledger_path(dataset, 0))
+    for name, cells in {
+        "speaker_listening_s": [0.0] * 2,
+        "speaker_overlap_s": [0.0, 2.0],
+        "transcript_words": [words] * 2,
+    }.items():
+        ledger = ledger.append_column(name, [cells])
+    pq.write_table(ledger, ledger_path(dataset, 0))
+    ((_, kept),) = prepare(dataset, tmp_path / "out", "ltx2", None, "A face.", other_voices=True).blocks_left()
+    assert [prompt("ltx2", clip.caption, clip.said) for clip in kept] == ['A face. The person says: "Hello"', "A face."]
+
+
+def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
+    configs = [load(CurationConfig, None, [f"sound.own_turns={on}", "sound.measure=true"]) for on in ("true", "false")]
+    before = [_fingerprints(config)["video"] for config in configs]
+    monkeypatch.setattr("faceloom.curation.measure.sound.REVISION", REVISION + 1)
+    assert [_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [False, True]
+    assert Own.of(Speaker()).declaration.revision == str(REVISION)
 
 
 def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
