@@ -48,7 +48,6 @@ _SHARP_PX, _NOISE_POWER = 64, 0.7  # the landmarks of a smaller face are noisy, 
 _MOTION, _MOST_MOTION = 6.0, (-10.0, 7.0)  # for each factor e in the flutter
 _FAINT = -2.0  # the most for lips that flutter, but do not open far
 _SECOND_COST, _UNSEEN_COST = 0.05, 3.0  # of a second voice, and of speech that comes from nobody in the picture
-_MOUTHING_COST = 0.5  # without it, a second voice that goes on for long would pass for lips that make no sound
 _FAR_COST, _OWN_DELAY_COST = 3.0, 2.0  # of a delay that is out of sync, and of another one than the other people have
 _CHANGES = np.array([[0, 3e-5, 0.05, 0.03], [2e-4, 0, 5e-4, 0.02], [0.05, 5e-4, 0, 0.05], [0.03, 0.02, 0.05, 0]])
 """How likely a person goes from the state of a row to that of a column within a moment. Lips that
@@ -177,7 +176,7 @@ def _posterior(motion: np.ndarray, match: np.ndarray, speech: np.ndarray) -> tup
     each = np.stack(
         [
             np.zeros_like(motion),
-            talks - _MOUTHING_COST,
+            talks,
             talks + _for_voice(match, _SECOND_MATCH) - _SECOND_COST,
             talks + _for_voice(match, _MAIN_MATCH),
         ]
