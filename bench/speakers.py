@@ -2,7 +2,8 @@
 
     python -m bench.speakers --talkers talks/*.mp4 --listeners faces/*.mp4 [--conversations FILE…] [--cache DIR]
 
-Each talker is one person who talks, in one shot. Each listener is one who does not, but may smile, nod or pull faces.
+Each talker is one person who talks, in one shot. Each listener is one who does not, but may smile, nod or pull faces,
+and needs no audio.
 Faces are tracked once. Their lips and audio are then mixed into dialogues of 30 s with known turns of 4 to 9 s:
 
 - `dialogue`: two people in the picture. Whoever does not speak has the lips of a listener.
