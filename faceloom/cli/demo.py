@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-_BEST_WINDOWS = ["character.each=false", "window.tile=false", "video.piece_s=0"]
+_BEST_WINDOWS = ["character.each=false", "character.silhouettes=false", "window.tile=false", "video.piece_s=0"]
 """The demo takes only the best windows of each clip, which is quicker than every second."""
 FOOTAGE = ["flow.scale=0.25", "run.block_clips=4", "window.most=4", *_BEST_WINDOWS]
 """Overrides of the config ``cpu``. Every threshold has its default."""
