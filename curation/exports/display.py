@@ -1,9 +1,9 @@
 """What ``faceloom export-clips`` prints."""
 
 import json
-from collections import Counter
+import re
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,6 +16,8 @@ from faceloom.curation.exports.rows import Row
 from faceloom.curation.measure._roles import LISTENS, OVERLAPS
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
+
+_REASONS = 10
 
 
 def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[str]:
@@ -43,8 +45,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     yield from (f"  {note}" for note in plan.notes)
     if sizes:
         yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
-    for reason, clips in islice(reasons.most_common(), 10):
-        yield f"  left out: {clips} × {reason}"
+    yield from (f"  left out: {line}" for line in _reason_lines(reasons))
     if "has black bars" in reasons:
         yield "  with --size 480p, square and upright footage is exported in its own shape"
     if reasons.keys() & {LISTENS, OVERLAPS}:
@@ -61,6 +62,18 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             yield f"for the trainer: {arguments}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
         yield from audio_notes(plan, counts["exported"], with_words)
+
+
+def _reason_lines(reasons: Counter[str]) -> Iterator[str]:
+    """The most frequent reasons, and a line for the rest. Those that differ only in their numbers count as one."""
+    kinds: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for reason, clips in reasons.items():
+        kinds[re.sub(r"\d+(?:\.\d+)?", "0", reason)][reason] = clips
+    ordered = sorted(kinds.values(), key=lambda kind: -kind.total())
+    for kind in ordered[:_REASONS]:
+        yield f"{kind.total()} × {kind.most_common(1)[0][0]}{', or the like' if len(kind) > 1 else ''}"
+    if rest := ordered[_REASONS:]:
+        yield f"{sum(kind.total() for kind in rest)} for {counted(len(rest), 'other reason')}"
 
 
 def tell_faults(rows: Iterable[Row], tell: Callable[[str], object], *, as_json: bool) -> tuple[int, int]:

@@ -1,5 +1,6 @@
 """An export with audio from a dataset that was not made for one: what it leaves out, and what it says that it lacks."""
 
+from collections import Counter
 from dataclasses import replace
 
 import pyarrow.parquet as pq
@@ -9,7 +10,7 @@ from faceloom.building._request import Request
 from faceloom.config import values
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples, with_speakers
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.display import outcome_lines
+from faceloom.curation.exports.display import _reason_lines, outcome_lines
 from faceloom.curation.exports.outcomes import read_outcomes, write_fragment
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.measure._transcript import Transcription
@@ -71,6 +72,11 @@ def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, s
     assert reasons == [None] * 5
     assert f"not checked for {unchecked}" in told
     assert f"no words in 4 of 5 prompts; run `faceloom measure {dataset} --measure transcript`" in told
+
+
+def test_the_reasons_add_up_and_numbers_do_not_split_them():
+    lines = list(_reason_lines(Counter({"lasts 2.7 s": 2, "lasts 3 s": 1} | dict.fromkeys("abcdefghijk", 2))))
+    assert (lines[0], lines[-1]) == ("3 × lasts 2.7 s, or the like", "4 for 2 other reasons")
 
 
 def test_a_later_transcript_skips_the_samples_with_another_voice(tmp_path, monkeypatch):
