@@ -85,7 +85,7 @@ class Build:
             shape += f"; {options.selection}" if options.selection else ""
             table.add_row("export", Text(f"{request.export}: {options.frames} frames for {request.target}{shape}"))
         if self._transcripts is not None:
-            table.add_row("words", "the samples are transcribed before the export")
+            table.add_row("words", "samples without a transcript get one")
         self._console.print(table)
 
     def run(self) -> BuildResult:
@@ -101,7 +101,9 @@ class Build:
                 if not DatasetRecord.load(request.dataset).manifest.clips:
                     raise UserError(f"all clips of {request.footage} were taken down; add other footage")
                 write_page(request.dataset, request.audit)
-            exported, of_export = (None, []) if request.target is None else self._export(request.target)
+            exported, of_export = (
+                (None, self._export_notes()) if request.target is None else self._export(request.target)
+            )
             result = result_of(request, exported)
             following = next_command(result, request.target, self._config)
             marked = samples_with_other_voice(request.dataset) if request.target is None else None
@@ -200,6 +202,18 @@ class Build:
                 ExportRunner(plan, report).run(resources)
         exported = sum(table["outcome"].to_pylist().count("exported") for table in read_outcomes(plan.out, plan.parts))
         return exported, list(outcome_lines(plan, read_outcomes(plan.out, plan.parts)))
+
+    def _export_notes(self) -> list[str]:
+        """A note if an earlier run has made an export, which this one leaves behind."""
+        from faceloom.building._takedown import Beside
+
+        dataset = self._request.dataset
+        if (folder := Beside.of(dataset).export) is None:
+            return []
+        record = exports.read_record(folder)
+        if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
+            return []
+        return [f"note: {folder} lacks some samples; to export them, run this again with --for {record.trainer}"]
 
     def _say(self, lines: Iterable[str]) -> None:
         for line in lines:

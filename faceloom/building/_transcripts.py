@@ -10,56 +10,79 @@ from faceloom.building._request import Request
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, own_measures, with_measures
 from faceloom.curation.exports.targets import target_of
+from faceloom.curation.measure._said import WORDS_COLUMN
 from faceloom.errors import UserError
-from faceloom.shards._measures import find_measure
+from faceloom.shards._measures import MeasureRecord, find_measure
+from faceloom.shards.dataset import DatasetRecord
 
 _MEASURE = "transcript"
 
 
 @dataclass(frozen=True)
 class LateTranscripts:
-    """The measure ``transcript`` for the samples of ``dataset``, with the user's ``--set`` for it."""
+    """The measure ``transcript`` for the samples of ``dataset``, with the user's ``--set`` for it.
+
+    Unless the export has ``needed`` it, it only follows new footage: readers refuse a measure that lacks some samples.
+    """
 
     dataset: Path
     overrides: Sequence[str]
+    needed: bool
 
     @classmethod
     def split_off(cls, request: Request) -> tuple[Request, "LateTranscripts | None"]:
         """The request for curation, which would refuse settings of a measure that it began without, and what is left."""
-        if request.target is None or target_of(request.target, None).speech is None:
-            return request, None
         begun = request.begun_with()
         if begun is None or _MEASURE in begun.get("measures", {}):
+            return request, None
+        needed = request.target is not None and target_of(request.target, None).speech is not None
+        if not needed and _stored(request.dataset) is None:
             return request, None
         own = [each for each in request.overrides if each.strip().startswith(f"measures.{_MEASURE}.")]
         others = [each for each in request.overrides if each not in own]
         measures = [each for each in request.measures if each != _MEASURE]
-        return replace(request, overrides=others, measures=measures), cls(request.dataset, own)
+        return replace(request, overrides=others, measures=measures), cls(request.dataset, own, needed)
 
     def check(self, config: CurationConfig) -> None:
-        """Raise :class:`UserError` if the settings are not valid."""
-        self._settings(config)
+        """Raise :class:`UserError` if the user's settings are not valid."""
+        if self.overrides:
+            self._settings(config)
 
     def add(self, config: CurationConfig, console: Console, address: str | None) -> None:
-        """Transcribe the samples that have not been yet, on the workers of ``config``. Raises :class:`UserError`."""
+        """Transcribe the samples that have not been yet, on the workers of ``config``.
+
+        Raises :class:`UserError`; if the words are not needed, it only says what went wrong.
+        """
         from faceloom.curation.adding._columns.api import carry_out
         from faceloom.curation.adding._columns.plan import plan_measure
 
-        config = self._settings(config)
-        (own,) = own_measures(config)
+        before = _stored(self.dataset)
+        whole = before is not None and not before.shortfall(DatasetRecord.load(self.dataset))
+        if whole and not self.overrides:
+            return
         try:
-            plan = plan_measure(self.dataset, config, own, replace=False)
-        except UserError as error:  # `build` has no such option
+            config = self._settings(config)
+            plan = plan_measure(self.dataset, config, own_measures(config)[0], replace=False)
+            if not whole:
+                console.print("transcribing the samples, so that prompts get their words", highlight=False)
+                carry_out([plan], console, address)
+        except UserError as error:  # `build` has no option --replace
             again = f"run: faceloom measure {self.dataset} --measure {_MEASURE} --replace"
-            raise UserError(str(error).replace("add --replace", again)) from None
-        before = find_measure(self.dataset, _MEASURE)
-        if plan.left or before is None or not before.complete:
-            console.print("transcribing the samples, so that the prompts get their words", highlight=False)
-            carry_out([plan], console, address)
+            told = str(error).replace("add --replace", again)
+            if self.needed:
+                raise UserError(told) from None
+            console.print(f"note: the transcripts are not up to date: {told}", highlight=False, soft_wrap=True)
 
     def _settings(self, config: CurationConfig) -> CurationConfig:
         """Samples that are added get the model and language of the earlier ones."""
-        before = find_measure(self.dataset, _MEASURE)
+        before = _stored(self.dataset)
         stored = {} if before is None or before.declaration is None else before.declaration["settings"]
         given = load(CurationConfig, None, self.overrides, defaults=[{"measures": {_MEASURE: stored}}])
         return with_measures(CurationConfig(measures=given.measures, run=config.run, storage=config.storage), [])
+
+
+def _stored(dataset: Path) -> MeasureRecord | None:
+    """None also for a table or a user's measure of that name."""
+    record = find_measure(dataset, _MEASURE)
+    ours = record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
+    return record if ours else None

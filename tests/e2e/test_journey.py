@@ -94,12 +94,18 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert "mute.mp4: has a peak of 0 levels (minimum 100 levels)" in told
     assert samples().keys() == {("call.mp4", 0), ("call.mp4", 1)}
 
-    # New videos are added, and the export of this plain build has words and checks of the audio.
-    done = committed(dataset.glob("ledger/*.parquet"))
+    # This plain build is exported with words. Videos that are added later get theirs, too.
+    (tmp_path / "whisper").mkdir()
+    faceloom(*for_ltx2, "--set", f"measures.transcript.model={random_whisper(tmp_path / 'whisper')}")
+    done = committed([*dataset.glob("ledger/*.parquet"), *export.glob("videos/*")])
     film(footage / "alone.mp4", speaker, voice)
     film(footage / "late.mp4", *speech(late_s=0.4))
-    (tmp_path / "whisper").mkdir()
-    told = faceloom(*for_ltx2, "--set", f"measures.transcript.model={random_whisper(tmp_path / 'whisper')}").stdout
+    assert "run this again with --for ltx2" in faceloom(*build).stdout
+    assert run("verify", dataset)[0] == 0
+
+    # Only the speakers whose lips are in sync are exported.
+    told = faceloom(*for_ltx2).stdout
+    assert "transcribing" not in told
     assert committed(done) == done
     left, right, alone, late = (
         samples()[key] for key in (("call.mp4", 0), ("call.mp4", 1), ("alone.mp4", 0), ("late.mp4", 0))
@@ -134,9 +140,9 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
 
     # He does not come back, and nothing is done again.
     files, cut = tree(dataset), committed(export.glob("videos/*"))
-    told = faceloom(*for_ltx2).stdout
-    assert "nothing to curate" in told
-    assert "transcribing" not in told
+    code, told, _ = run(*build)
+    assert (code, "nothing to do" in told, "lacks some samples" in told) == (0, True, False)
+    assert "1 clip of 97 frames" in run(*for_ltx2)[1]
     assert (tree(dataset), committed(export.glob("videos/*"))) == (files, cut)
     assert {path.stem for path in cut} == {alone}
     assert traces(out, [right]) == set()
