@@ -28,11 +28,15 @@ _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
 
 @dataclass(frozen=True)
 class Loss:
-    """The ``clips`` that a part of an export loses. If it is ``cut_again``, these are all that it has."""
+    """The ``clips`` that a part of an export loses. If it is ``cut_again``, these are all that it has.
+
+    Only ``exported`` of them have files; the others were left out, or failed.
+    """
 
     part: int
     clips: frozenset[str]
     cut_again: bool
+    exported: int
 
 
 def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Loss]:
@@ -48,7 +52,10 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
             "reference" in target.parts and bool(_values(left, "source_key") & _values(gone, "source_key"))
         ) or (target.paired and _driven_by(taken_down, left, _values(ledger, "dataset")))
         if cut_again or len(gone):
-            losses.append(Loss(part, _values(rows if cut_again else gone, "clip_id"), cut_again))
+            lost = rows if cut_again else gone
+            losses.append(
+                Loss(part, _values(lost, "clip_id"), cut_again, lost["outcome"].to_pylist().count("exported"))
+            )
     return losses
 
 

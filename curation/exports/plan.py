@@ -234,7 +234,7 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
         raise UserError(
             f"cannot change {out}: {error.strerror}; free some space or fix its permissions, then run the same command again"
         ) from None
-    return sum(len(loss.clips) for loss in losses)
+    return sum(loss.exported for loss in losses)
 
 
 def refuse_unpaired(trainer: str, target: Target, pairs: Path | None) -> None:

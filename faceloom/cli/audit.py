@@ -1,5 +1,6 @@
 """``faceloom audit`` and related commands: why clips were kept or dropped, and what other thresholds would do."""
 
+import sys
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -239,10 +240,13 @@ def audit_sql(
     else:
         table = Table(box=None, header_style="bold")
         for name in answer.columns:
-            table.add_column(Text(name))
+            table.add_column(Text(name), overflow="fold")
         for row in answer.rows:
             table.add_row(*(Text("" if value is None else str(value)) for value in row))
-        text_console().print(table)
+        console = text_console()
+        if not console.is_terminal:
+            console.width = sys.maxsize  # a program that reads this needs each row on one line
+        console.print(table)
 
 
 @group.command("apply", hidden=True)  # its former name

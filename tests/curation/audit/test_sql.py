@@ -161,3 +161,9 @@ def test_the_command_prints_a_table_json_or_csv(dataset: Path, run: Run) -> None
 
 def test_what_a_table_shows_is_not_taken_for_markup(dataset: Path, run: Run) -> None:
     assert "[bold]x[/bold] :smile:" in run("audit", "sql", dataset, "SELECT '[bold]x[/bold] :smile:' AS \"[red]\"")[1]
+
+
+def test_a_wide_table_loses_nothing_in_a_pipe(dataset, run):
+    values = [f"{number:016x}" for number in range(30)]
+    told = run("audit", "sql", dataset, "SELECT " + ", ".join(f"'{value}'" for value in values))[1]
+    assert told.splitlines()[1].split() == values

@@ -3,11 +3,12 @@
 import hashlib
 import json
 import shutil
+from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.exports.plan import prepare
+from faceloom.curation.exports.plan import follow_takedowns, prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.dataset import DatasetRecord
@@ -71,3 +72,14 @@ def test_an_earlier_export_loses_her_files(tmp_path, committed):
     assert {path.stem for path in (out / "video").iterdir()} == {bob.clip_id, "mine"}
     assert [row["video"] for row in json.loads((out / "metadata.json").read_text())] == [f"video/{bob.clip_id}.mp4"]
     assert anna.clip_id not in texts(out)
+
+
+@pytest.mark.parametrize("exported", [True, False])
+def test_only_clips_that_were_exported_count_as_removed(tmp_path, exported):
+    dataset, anna, _, _ = two_people(tmp_path)
+    if not exported:
+        Path(anna.path).unlink()
+    export(dataset, tmp_path / "out", frames=5)
+    take([dataset])
+    assert follow_takedowns(dataset, tmp_path / "out") == int(exported)
+    assert anna.clip_id not in texts(tmp_path / "out")
