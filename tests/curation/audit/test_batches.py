@@ -84,7 +84,13 @@ def covered_s(rows, samples):
 
 @pytest.mark.parametrize("order", [np.arange(600), np.random.default_rng(0).permutation(600)], ids=["run", "repack"])
 def test_what_if_counts_what_a_loop_over_the_rows_counts(order, tmp_path, run):
-    ledger = LEDGER.take(order)
+    rows = LEDGER.to_pylist()
+    # One clip loses all its samples, and has other windows to try.
+    turned = next(row["clip_id"] for row in rows if row["outcome"] == "kept")
+    for row in rows:
+        if turned in (row["clip_id"], row["of_clip"]):
+            row.update(yaw_p95_deg=40.0, windows=3.0)
+    ledger = pa.Table.from_pylist(rows, LEDGER.schema).take(order)
     root = write_fragments(tmp_path / "set", [ledger.slice(at, 100) for at in range(0, 600, 100)], EVERY_SECOND)
     found = json.loads(run("what-if", root, YAW, "--json", "--limit=9", "--out", tmp_path / "moves.csv")[1])
 
