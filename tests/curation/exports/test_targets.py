@@ -173,6 +173,6 @@ def test_a_takedown_clears_the_latents_of_the_trainer(tmp_path, trainer, cached,
     (tmp_path / "outcomes").mkdir()
     for path in (hers, his, tmp_path / "outcomes/part-00000.parquet"):
         path.touch()
-    loss = Loss(0, frozenset({"0" * 16}), cut_again=True)
+    loss = Loss(0, frozenset({"0" * 16}), cut_again=True, exported=1)
     remove_losses(tmp_path, TARGETS[trainer], 9, 0, [loss], unfinished=False)
     assert (hers.exists(), his.exists()) == (False, others_stay)
