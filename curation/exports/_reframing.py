@@ -90,12 +90,11 @@ class Reframer:
         known = [landmark_box(each, *size) for each in points]
         reader, bars, faces = FrameReader(probed), BarFinder(), []
         beside: dict[int, list[Box]] = {}
-        for look, frame in enumerate(reader.frames(np.searchsorted(probed.pts_s, looks_s))):
+        for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
             bars.add(frame)
             faces.append(self._finder.census(frame))
             if self._silhouettes is not None:
-                found = self._silhouettes.beside(frame, [face.box for face in faces[look]])
-                beside.update(zip(map(id, faces[look]), found, strict=True))
+                beside |= self._silhouettes.beside(frame, faces[-1])
         content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else bars.content())
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
         cast = _cast(looks_s, faces, known, times_s)

@@ -7,6 +7,7 @@ import numpy as np
 
 from faceloom.curation.measure._framing import Subject, _extent, free_regions
 from faceloom.curation.measure.crop import CropConfig, CropWindow, choose_window, head_boxes
+from faceloom.curation.measure.spans import _around
 from faceloom.landmarks.landmarker import Box, Face
 
 _FAR = 1e6  # px
@@ -25,9 +26,8 @@ class Neighbour:
         # A face that enters or leaves is missed at first.
         if stop_s < looks_s[max(looks[0] - 2, 0)] or looks_s[min(looks[-1] + 2, len(looks_s) - 1)] < start_s:
             return None
-        first = max(0, int(np.searchsorted(looks_s[looks], start_s, side="right")) - 1)
-        last = int(np.searchsorted(looks_s[looks], stop_s, side="left"))
-        heads = head_boxes(corners([self.faces[int(look)].box for look in looks[first : last + 1]]))
+        near = looks[_around(looks_s[looks], start_s, stop_s)]
+        heads = head_boxes(corners([self.faces[int(look)].box for look in near]))
         return Box(*heads[:, :2].min(axis=0).tolist(), *heads[:, 2:].max(axis=0).tolist())
 
 

@@ -11,8 +11,8 @@ import cv2
 import numpy as np
 
 from faceloom.curation.measure.character import CharacterConfig
-from faceloom.curation.measure.spans import runs_of
-from faceloom.landmarks.landmarker import Box, Region
+from faceloom.curation.measure.spans import _around, runs_of
+from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.litert import load
 from faceloom.weights.models import model_path
 
@@ -39,11 +39,14 @@ class SilhouetteFinder:
         self._network = load(model_path(SEGMENTATION_FILE, "character.silhouettes").read_bytes())
         self._share = max(config.min_face_window_share, 0.01)
 
-    def beside(self, frame: np.ndarray, faces: Sequence[Box]) -> list[list[Box]]:
-        """For each of the ``faces`` in ``frame`` (uint8 RGB ``[H, W, 3]``), the other people that a crop might show."""
+    def beside(self, frame: np.ndarray, faces: Sequence[Face]) -> dict[int, list[Box]]:
+        """The other people that a crop might show, by the ``id`` of each face in ``frame`` (uint8 RGB ``[H, W, 3]``)."""
         mask_of = cache(lambda region: self._mask(frame, region))  # large faces share the whole frame
-        regions = [self._reach(face, frame.shape[1], frame.shape[0]) for face in faces]
-        return [others_in(mask_of(region), region, face) for region, face in zip(regions, faces, strict=True)]
+        found = {}
+        for face in faces:
+            region = self._reach(face.box, frame.shape[1], frame.shape[0])
+            found[id(face)] = others_in(mask_of(region), region, face.box)
+        return found
 
     def _reach(self, face: Box, width: int, height: int) -> Region:
         """The network misses people who are small in its input, so it sees no more than a crop can."""
@@ -110,10 +113,9 @@ def lasting(silhouettes: Silhouettes, content: Region) -> dict[int, list[Box]]:
 
 def between(silhouettes: Silhouettes, looks_s: np.ndarray, start_s: float, stop_s: float) -> list[Box]:
     """One box around the way of each person between two times, the largest first. ``looks_s`` are the census times."""
-    first = max(0, int(np.searchsorted(looks_s, start_s - _MISSED_S, side="right")) - 1)
-    last = int(np.searchsorted(looks_s, stop_s + _MISSED_S, side="left"))
+    looks = _around(looks_s, start_s - _MISSED_S, stop_s + _MISSED_S)
     ways: list[Box] = []
-    for box in (box for look in range(first, last + 1) for box in silhouettes.get(look, ())):
+    for box in (box for look in looks for box in silhouettes.get(look, ())):
         same = [box, *(way for way in ways if way.iou(box) >= _SAME_IOU)]
         x0, y0, x1, y1 = zip(*((each.x0, each.y0, each.x1, each.y1) for each in same), strict=True)
         ways = [*(way for way in ways if way not in same), Box(min(x0), min(y0), max(x1), max(y1))]

@@ -12,6 +12,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.measure.character import Cast
+from faceloom.curation.measure.spans import _around
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
@@ -53,9 +54,7 @@ class Bystander:
         ``times_s[N]`` are the times of the census frames.
         """
         looks = np.array(sorted(self.faces))
-        first = max(0, int(np.searchsorted(times_s[looks], start_s, side="right")) - 1)
-        last = int(np.searchsorted(times_s[looks], stop_s, side="left"))
-        return [self.faces[int(look)].box for look in looks[first : last + 1]]
+        return [self.faces[int(look)].box for look in looks[_around(times_s[looks], start_s, stop_s)]]
 
 
 def bystanders(cast: Cast, size: tuple[int, int], canonical: CanonicalFace, config: BystanderConfig) -> list[Bystander]:

@@ -78,8 +78,7 @@ def look_at(
         if len(counts) >= _CROWDED_LOOKS and min(counts[-_CROWDED_LOOKS:]) > config.character.max_people:
             break
         if silhouettes is not None:
-            found = silhouettes.beside(frame, [face.box for face in characters])
-            beside.update(zip(map(id, characters), found, strict=True))
+            beside |= silhouettes.beside(frame, characters)
     people = max(map(min, counts, counts[1:]), default=counts[0])
     content = (0, 0, *size) if reader.transparent else bars.content()
     return Looks(times_s, faces, size, content, edges, people, None if silhouettes is None else beside)

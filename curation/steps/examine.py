@@ -266,8 +266,11 @@ def _examine(
                 found, windows = calmer, best_windows(calmer, statistics, config)
 
     measures = tools.measures(config)
+    measuring = bool(windows) and (all_statistics or bool(passing_windows(windows[:1], statistics, config)))
     with clock.step("landmarks"):
-        others = onlookers([census], probed, sampling, reader, tools.finder, tools.canonical, config) if windows else []
+        others = (
+            onlookers([census], probed, sampling, reader, tools.finder, tools.canonical, config) if measuring else []
+        )
     judge = Judge(
         followed,
         probed,
@@ -279,7 +282,7 @@ def _examine(
         all_statistics=all_statistics,
         others=others,
     )
-    if windows and (all_statistics or judge.broken(windows[0]) is None):
+    if measuring:
         best = best_measured(found, statistics, config, judge.measured)
         if config.export.seconds and judge.broken(best[0]) is None:
             best = in_pauses(best, followed, config, judge.spoken, judge.passed)
