@@ -27,7 +27,7 @@ from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import pool_size, refuse_unreserved_gpu
-from faceloom.shards.storage import make_folder, remove_temporaries
+from faceloom.shards._format.storage import make_folder, remove_temporaries
 from faceloom.storage.overwriting import refuse_foreign
 
 LEASE = "driver.animate.json"

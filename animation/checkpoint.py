@@ -9,10 +9,10 @@ from typing import Any, Literal
 
 from pydantic import ValidationError
 
-from faceloom.curation.measure.face_tokens import FaceConfig
+from faceloom.curation._features.face_tokens import FaceConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName
-from faceloom.shards.local_copy import local_model
+from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FPS
 from faceloom.training.config import Layout, RenderConfig, TrainConfig
 from faceloom.training.encoding.latents import CHANNELS

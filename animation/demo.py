@@ -20,7 +20,7 @@ from faceloom.curation.samples import kept_sample
 from faceloom.evaluation.compare import compare_with_truth
 from faceloom.evaluation.track import FaceTracker
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.shards.storage import make_folder, write_atomic
+from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.video import decode_video
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.export import RECORD, export

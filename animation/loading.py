@@ -12,7 +12,7 @@ from faceloom.animation.animate_config import LoadConfig
 from faceloom.animation.checkpoint import REMEDY, SIGLIP, Found, find_checkpoint, reason
 from faceloom.animation.memory_plan import MemoryPlan, plan_memory, sizes_of
 from faceloom.animation.out_of_memory import telling_remedy
-from faceloom.curation.measure.face_tokens import load_siglip
+from faceloom.curation._features.face_tokens import load_siglip
 from faceloom.errors import UserError
 from faceloom.host.device import torch_device
 from faceloom.host.machine import memory_bytes

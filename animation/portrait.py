@@ -11,9 +11,9 @@ from numpy.typing import NDArray
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation._features.face_tokens import align_face
+from faceloom.curation._framing.crop import CropConfig, CropWindow, choose_window, render_window
 from faceloom.curation.footage.given_files import Picture, naming, read_image
-from faceloom.curation.measure.crop import CropConfig, CropWindow, choose_window, render_window
-from faceloom.curation.measure.face_tokens import align_face
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.extract import faces_of

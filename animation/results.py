@@ -13,7 +13,7 @@ from faceloom.animation.pairs import Row
 from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 
 TABLE = "animations.parquet"
 

@@ -4,7 +4,7 @@
 
 Faces from each video are pasted with a soft edge into frames of the others, next to the person there, at 0.03 to 0.40 of
 the frame height, forehead to chin. Every detector sees the same images, in one thread; all but those marked "bare" are
-verified as in ``faceloom.curation.measure.faces``. A face is found if a verified box contains its centre. False
+verified as in ``faceloom.curation._vision.faces``. A face is found if a verified box contains its centre. False
 detections are counted in frames without a pasted face. The recorded result used ``--frames 2``.
 """
 
@@ -19,9 +19,9 @@ import numpy as np
 from rich.console import Console
 from rich.table import Table
 
+from faceloom.curation._networks.mtcnn import Mtcnn
+from faceloom.curation._vision.faces import MTCNN_FILES, CensusConfig, FaceFinder
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.measure.faces import MTCNN_FILES, CensusConfig, FaceFinder
-from faceloom.curation.measure.mtcnn import Mtcnn
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
 

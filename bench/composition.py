@@ -16,10 +16,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.curation._stretches import STRETCHES
-from faceloom.shards._choosing import choose
-from faceloom.shards._composition import composition
-from faceloom.shards._selection import selection_of
-from faceloom.shards._traits import Traits, read_traits
+from faceloom.shards._selecting.choosing import choose
+from faceloom.shards._selecting.composition import composition
+from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.traits import Traits, read_traits
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 
 _SECONDS = 49 / 12

@@ -17,13 +17,13 @@ from typing import Any
 import cv2
 import numpy as np
 
+from faceloom._compat.steps.examine import FaceTools, Findings, examine, make_draft
 from faceloom.config import load
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.finish import FlowTools, finish
+from faceloom.curation._framing.crop import render_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.crop import render_window
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.examine import FaceTools, Findings, examine, make_draft
-from faceloom.curation.steps.finish import FlowTools, finish
 from faceloom.models import model_path
 from faceloom.shards.video import decode_video
 

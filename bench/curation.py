@@ -53,10 +53,10 @@ from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.index import read_index
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.writer import write_layer
 from faceloom.weights.models import files, model_path
 from faceloom.weights.node_models import bring_to_node
 

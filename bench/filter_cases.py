@@ -13,7 +13,7 @@ import numpy as np
 from bench import composites as make
 from bench.composites import Cutout, Person
 from bench.filter_labels import Expected, Label, Mark
-from faceloom.curation.measure.character import CharacterConfig
+from faceloom.curation._vision.character import CharacterConfig
 
 FPS = 12
 LENGTH = 60

@@ -18,17 +18,17 @@ import numpy as np
 from bench.composites import ASPECT, Person, widened
 from bench.filter_cases import FPS, Composite, composites
 from bench.filter_labels import Result, Sample
+from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Outcome, Rejected
-from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.landmarker import landmark_box
 from faceloom.landmarks.record import dequantise
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import WIDTH, decode_field
-from faceloom.shards.storage import write_atomic
 
 Job, Answer = TypeVar("Job"), TypeVar("Answer")
 

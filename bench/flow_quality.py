@@ -26,8 +26,8 @@ from rich.table import Table
 
 from bench.curation import console
 from faceloom.config import load
+from faceloom.curation._features.flow import CELL, STRIDE, FlowConfig, FlowEstimator, foreground, pool
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.flow import CELL, STRIDE, FlowConfig, FlowEstimator, foreground, pool
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field

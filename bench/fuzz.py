@@ -35,13 +35,13 @@ from bench.fuzz_files import MAN, base_files
 from bench.mutations import KINDS, mutate
 from faceloom import config
 from faceloom.curation import run
+from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.workers import FlowWork
 from faceloom.runtime.cluster import connect
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
-from faceloom.shards.motion_weight import DELTAS
+from faceloom.shards._reading.motion_weight import DELTAS
 from faceloom.training.batches.loss_weight import sample_weight
 from faceloom.training.config import WeightConfig
 

@@ -16,9 +16,9 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
+from faceloom.curation._vision.motion import MotionConfig, motion_statistics
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
-from faceloom.curation.measure.motion import MotionConfig, motion_statistics
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry

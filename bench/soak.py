@@ -18,13 +18,13 @@ from pathlib import Path
 import numpy as np
 import psutil
 
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.index import read_index
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import BASE_LAYER, META_KEYS, encode_field, layer_fields
-from faceloom.shards.writer import write_layer
 
 SHARDS, PER_SHARD, BATCH, RESUME_EVERY = 80, 4, 8, 2_000
 MEMORY_ALLOWED = 8 * 2**20

@@ -49,16 +49,16 @@ from bench.speakers_small import shrunk
 from bench.sync import Video, read
 from faceloom.building._request import Request
 from faceloom.config import load
+from faceloom.curation._audio.lip_sync import LipSync
+from faceloom.curation._audio.roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
+from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.turns import Turns
+from faceloom.curation._audio.voices import Lips
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._own import Ready
-from faceloom.curation.measure._roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
+from faceloom.curation.measure._loading.own import Ready
 from faceloom.curation.measure._speaker import Speaker, judged
-from faceloom.curation.measure._turns import Turns
-from faceloom.curation.measure._voices import Lips
-from faceloom.curation.measure.lip_sync import LipSync
 from faceloom.curation.measure.sound import SoundTools
-from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.workers import FaceWork

@@ -11,12 +11,12 @@ import numpy as np
 
 from bench.sync import Video
 from faceloom.config import load
+from faceloom.curation._analyse.track import follow
+from faceloom.curation._audio.lip_sync import lip_shape
+from faceloom.curation._vision.character import Cast
+from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.measure.character import Cast
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.measure.lip_sync import lip_shape
-from faceloom.curation.steps.track import follow
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path

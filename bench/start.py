@@ -34,10 +34,10 @@ from rich.console import Console
 from rich.table import Table
 
 from faceloom.cli.demo import FOOTAGE
+from faceloom.curation._features.face_tokens import FaceConfig, fetch_encoder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.adapters.table import DEMO
 from faceloom.curation.manifest.ingest import ingest
-from faceloom.curation.measure.face_tokens import FaceConfig, fetch_encoder
 from faceloom.curation.model_files import weights
 from faceloom.weights.node_models import bring_to_node
 from tests.e2e.command import kill_with_descendants

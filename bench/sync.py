@@ -20,18 +20,18 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.curation._analyse.census import census_times, take_census
+from faceloom.curation._analyse.sampling import sample
+from faceloom.curation._analyse.track import follow
+from faceloom.curation._audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.sync_fit import Talk, fit, speech_in_steps
+from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.measure.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.measure.sound import SOUND_RATE
-from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.measure.sync_fit import Talk, fit, speech_in_steps
-from faceloom.curation.steps.census import census_times, take_census
-from faceloom.curation.steps.sampling import sample
-from faceloom.curation.steps.track import follow
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.weights.models import model_path
 

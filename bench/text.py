@@ -14,11 +14,11 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.curation._framing.crop import CropConfig, choose_window
+from faceloom.curation._networks.text_networks import TextFinder
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.measure.crop import CropConfig, choose_window
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.curation.measure.text import TEXT_FILES, find_text
-from faceloom.curation.measure.text_networks import TextFinder
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.weights.models import model_path
 

@@ -60,6 +60,7 @@ from rich.table import Table
 
 import faceloom.training.run
 from bench.reader import MEMORY, SCRIPTS, Contender, Figure, console, machine, require_version
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import (
@@ -75,7 +76,6 @@ from faceloom.shards.schema import (
     encode_field,
     layer_fields,
 )
-from faceloom.shards.writer import write_layer
 from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.config import EncodeConfig, ReferenceConfig, TrainConfig

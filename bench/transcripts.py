@@ -29,8 +29,8 @@ from typing import Any
 import numpy as np
 from scipy.signal import resample_poly
 
-from faceloom.curation.measure._said import Transcript, Word
-from faceloom.curation.measure._transcribing import Recording
+from faceloom.curation._audio.said import Transcript, Word
+from faceloom.curation._audio.transcribing import Recording
 from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
 from faceloom.curation.measure.view import SOUND_RATE
 

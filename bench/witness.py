@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.workers import FaceWork, FlowWork
 
 

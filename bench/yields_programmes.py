@@ -10,11 +10,11 @@ import numpy as np
 from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.curation import Video
+from faceloom.curation._audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import read_sound, sound_blocks
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
-from faceloom.curation.measure.speech import SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.weights.models import model_path
 
 WIDTH, HEIGHT, FPS = 1680, 720, 25

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from faceloom.curation.footage._length import length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards.storage import read_bytes, write_atomic
+from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, attempts, download, plain
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.shards._measures import find_measure, read_part
+from faceloom.shards._format.measures import find_measure, read_part
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
 

@@ -3,9 +3,9 @@
 from collections import Counter
 from pathlib import Path
 
+from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN, other_voice
 from faceloom.curation._measured import measured_rows
 from faceloom.curation.ledger import read_fragments
-from faceloom.curation.measure._roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN, other_voice
 from faceloom.host._plural import counted
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 

@@ -19,7 +19,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import _LONGEST_H
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import SCHEMA, Clip, Manifest, record_batches
-from faceloom.shards.receipts import KeptOut
+from faceloom.shards._format.receipts import KeptOut
 from faceloom.storage.transfers import current
 
 _UNCUT = 1.5

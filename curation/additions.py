@@ -12,9 +12,9 @@ from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.errors import UserError
+from faceloom.shards._format.receipts import KeptOut, kept_out
+from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import LEDGER_FOLDER, ManifestSummary, ledger_path
-from faceloom.shards.receipts import KeptOut, kept_out
-from faceloom.shards.storage import file_names
 
 _READ_CLIPS = 4096
 

@@ -16,9 +16,9 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import _NO_LIMIT, SAMPLE_MIB, CurationPlan, prepare
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._format.storage import remove_folder
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.plan import permutation
-from faceloom.shards.storage import remove_folder
 
 _RESAMPLES = 4000
 _FEW = 100

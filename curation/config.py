@@ -8,29 +8,29 @@ from typing import Any, ClassVar
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
 from faceloom.config import Section, leaves, load, values
+from faceloom.curation._features.face_tokens import FaceConfig
+from faceloom.curation._features.flow import FlowConfig
+from faceloom.curation._framing.crop import CropConfig
+from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation._select.window import WindowConfig
+from faceloom.curation._vision.bystanders import BystanderConfig
+from faceloom.curation._vision.character import CharacterConfig
+from faceloom.curation._vision.continuity import ContinuityConfig
+from faceloom.curation._vision.faces import CensusConfig
+from faceloom.curation._vision.identity import IdentityCheckConfig
+from faceloom.curation._vision.insets import InsetConfig
+from faceloom.curation._vision.motion import MotionConfig
+from faceloom.curation._vision.quality import QualityConfig
+from faceloom.curation._vision.shots import ShotConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
-from faceloom.curation.measure._code import READY
-from faceloom.curation.measure._framing import ExportConfig
-from faceloom.curation.measure._own import Declaration, Own, configured, name_of
+from faceloom.curation.measure._loading.code import READY
+from faceloom.curation.measure._loading.own import Declaration, Own, configured, name_of
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.bystanders import BystanderConfig
-from faceloom.curation.measure.character import CharacterConfig
-from faceloom.curation.measure.continuity import ContinuityConfig
-from faceloom.curation.measure.crop import CropConfig
-from faceloom.curation.measure.face_tokens import FaceConfig
-from faceloom.curation.measure.faces import CensusConfig
-from faceloom.curation.measure.flow import FlowConfig
 from faceloom.curation.measure.hands import Hands
-from faceloom.curation.measure.identity import IdentityCheckConfig
-from faceloom.curation.measure.insets import InsetConfig
-from faceloom.curation.measure.motion import MotionConfig
 from faceloom.curation.measure.occlusion import OcclusionConfig
-from faceloom.curation.measure.quality import QualityConfig
-from faceloom.curation.measure.shots import ShotConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
-from faceloom.curation.measure.window import WindowConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import LandmarksConfig
 from faceloom.runtime.workers import PoolConfig

@@ -14,8 +14,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.notes import why_not_kept
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.dataset import RECORD_NAME
-from faceloom.shards.storage import make_folder, write_atomic
 from faceloom.weights import models
 from faceloom.weights.node_models import bring_to_node
 

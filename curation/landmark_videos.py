@@ -19,8 +19,8 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.stored import record_of
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
-from faceloom.shards.storage import write_atomic
 from faceloom.shards.video import decode_video
 from faceloom.storage.overwriting import refuse_foreign
 

@@ -22,9 +22,9 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.errors import UserError
+from faceloom.shards._format.signatures import Signature
+from faceloom.shards._format.storage import file_names, parquet_sources, write_table
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path, part_name
-from faceloom.shards.signatures import Signature
-from faceloom.shards.storage import file_names, parquet_sources, write_table
 
 
 def statistic_fields(statistics: Iterable[Statistic]) -> list[pa.Field]:
@@ -80,9 +80,9 @@ class Decision:
     of_clip: str | None = None
     window: int = 0
     leap_marks: list[float] | None = None
-    """What :func:`faceloom.curation.measure.leap_marks.leap_marks` returned, if the face was followed."""
+    """What :func:`faceloom.curation._vision.leap_marks.leap_marks` returned, if the face was followed."""
     signature: Signature | None = None
-    """Of the clip of the manifest, if it passed. Stored apart, see :mod:`faceloom.shards.signatures`."""
+    """Of the clip of the manifest, if it passed. Stored apart, see :mod:`faceloom.shards._format.signatures`."""
     text_boxes: list[float] | None = None
     """Where text was found, if it was looked for, as :class:`faceloom.curation.measure.text.Text` has it."""
     worn: bool = False

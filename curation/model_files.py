@@ -1,9 +1,9 @@
 """The model files that a configuration needs, by the pool whose workers load them."""
 
+from faceloom.curation._features.face_tokens import fetch_encoder
+from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
+from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE
 from faceloom.curation.config import CurationConfig, built_in, own_measures
-from faceloom.curation.measure._silhouettes import SEGMENTATION_FILE
-from faceloom.curation.measure.face_tokens import fetch_encoder
-from faceloom.curation.measure.faces import FULL_RANGE_FILE, MTCNN_FILES
 
 
 def fetch_large_models(config: CurationConfig) -> None:

@@ -17,8 +17,13 @@ from numpy.typing import NDArray
 
 from faceloom import revisions
 from faceloom.config import differences
+from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
+from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._lengths import merged, stored_lengths
 from faceloom.curation._pieces import Pieces, block_sizes, cut, piece_s
+from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
+from faceloom.curation._vision.motion import MotionConfig
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.config import (
@@ -35,11 +40,6 @@ from faceloom.curation.config import (
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
-from faceloom.curation.measure.face_tokens import FaceConfig, describe_encoder
-from faceloom.curation.measure.faces import FULL_RANGE_FILE, MTCNN_FILES
-from faceloom.curation.measure.flow import FlowConfig
-from faceloom.curation.measure.motion import MotionConfig
-from faceloom.curation.measure.recognition import MODEL_KEY, NETWORKS
 from faceloom.curation.model_files import weights
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
@@ -48,11 +48,12 @@ from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.mediapipe_graph import import_mediapipe
 from faceloom.landmarks.smirk_backend import load_smirk
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
-from faceloom.shards import captions, relations
+from faceloom.shards import relations
+from faceloom.shards._format import captions
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
-from faceloom.shards.receipts import kept_out
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.shards.storage import make_folder, parquet_sources, write_atomic
 from faceloom.storage.location import is_remote, location
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 

@@ -27,15 +27,15 @@ from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
-from faceloom.shards._leases import writing
-from faceloom.shards.card import update_card
+from faceloom.shards._format.card import update_card
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.signatures import SIGNATURE_FOLDER, Signature, write_signatures
+from faceloom.shards._format.storage import read_bytes, remove_temporaries
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
-from faceloom.shards.receipts import kept_out
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.signatures import SIGNATURE_FOLDER, Signature, write_signatures
-from faceloom.shards.storage import read_bytes, remove_temporaries
-from faceloom.shards.writer import write_layer
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 

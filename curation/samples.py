@@ -8,11 +8,11 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, CLIP_ID, decode_field
-from faceloom.shards.storage import parquet_sources
 
 _LEDGER_COLUMNS = ["clip_id", "source_key", "outcome", "rule", "value", "threshold", "stage", "error", "message"]
 

@@ -14,6 +14,14 @@ from typing import Any
 import cv2
 import ray
 
+from faceloom._compat.steps.examine import FaceTools, Findings, Passed, examine, make_draft
+from faceloom.curation._analyse.sampling import pixels_in_span
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.drafts import Draft
+from faceloom.curation._cut.finish import FlowTools, finish
+from faceloom.curation._pipeline.fetch import LocalSource, _Sources
+from faceloom.curation._pipeline.survey import is_surveyed
+from faceloom.curation._select.tiles import _MEASURED_STEP
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, own_measures
 from faceloom.curation.footage.video import _LONGEST_H, OversizedVideoError, Probe
@@ -21,14 +29,6 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
-from faceloom.curation.steps._survey import is_surveyed
-from faceloom.curation.steps._tiles import _MEASURED_STEP
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.drafts import Draft
-from faceloom.curation.steps.examine import FaceTools, Findings, Passed, examine, make_draft
-from faceloom.curation.steps.fetch import LocalSource, _Sources
-from faceloom.curation.steps.finish import FlowTools, finish
-from faceloom.curation.steps.sampling import pixels_in_span
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards.schema import HEIGHT, WIDTH

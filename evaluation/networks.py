@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from faceloom.curation.measure.recognition import Recogniser
+from faceloom.curation._vision.recognition import Recogniser
 from faceloom.evaluation.metrics import Metric
 from faceloom.evaluation.scrfd import Scrfd
 from faceloom.host.device import Device, torch_device

@@ -20,7 +20,7 @@ from faceloom.evaluation.networks import present
 from faceloom.evaluation.page import PAGE_FILE, TITLE
 from faceloom.evaluation.run import Evaluation
 from faceloom.page.html import is_page
-from faceloom.shards.storage import make_folder, write_atomic
+from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 

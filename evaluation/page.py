@@ -18,7 +18,7 @@ from faceloom.evaluation.video import VideoReport
 from faceloom.host.machine import cores
 from faceloom.page.html import assemble
 from faceloom.runtime.subprocesses import apart
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 
 PAGE_FILE, TITLE = "evaluation.html", "Faceloom evaluation"
 

@@ -11,7 +11,7 @@ from faceloom.evaluation.measure import Measure
 
 
 class Embedder(Protocol):
-    """ArcFace (:mod:`faceloom.curation.measure.recognition`) or CurricularFace (:mod:`faceloom.evaluation.curricular`)."""
+    """ArcFace (:mod:`faceloom.curation._vision.recognition`) or CurricularFace (:mod:`faceloom.evaluation.curricular`)."""
 
     def embed_aligned(self, aligned: Frame) -> NDArray[np.float32]:
         """The embedding ``[D]``, of length 1, of an aligned face uint8 RGB ``[112, 112, 3]``."""

@@ -3,7 +3,7 @@
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from faceloom.former_names import install
+from faceloom._compat.names import install
 
 __version__ = "0.1.0"
 

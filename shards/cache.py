@@ -22,8 +22,8 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.host.user_folders import temporary_folder
+from faceloom.shards._format.storage import make_folder
 from faceloom.shards.index import DamageError
-from faceloom.shards.storage import make_folder
 from faceloom.storage import transfers
 from faceloom.storage.location import file_system
 from faceloom.storage.storage_errors import scrubbed

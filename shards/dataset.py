@@ -8,10 +8,10 @@ from typing import Annotated, Any
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
-from faceloom.shards.record import Record, SealedRecord
-from faceloom.shards.replacing import UnfinishedReplacement, put_in_place
+from faceloom.shards._format.record import Record, SealedRecord
+from faceloom.shards._format.replacing import UnfinishedReplacement, put_in_place
+from faceloom.shards._format.storage import read_bytes
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.storage import read_bytes
 
 RECORD_NAME = "dataset.json"
 NEXT_RECORD_NAME = "dataset.next.json"
@@ -116,7 +116,7 @@ class DatasetRecord(SealedRecord):
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
     """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
-    """Whether the files in ``next/`` count in place of those with the same names, see :mod:`faceloom.shards.replacing`."""
+    """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
 
     @property
     def repacked(self) -> bool:

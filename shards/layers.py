@@ -11,10 +11,10 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.storage import make_folder, read_bytes
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, part_name
-from faceloom.shards.record import SealedRecord
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
-from faceloom.shards.storage import make_folder, read_bytes
 
 LAYERS_FOLDER = "layers"
 

@@ -27,7 +27,7 @@ import torch
 import torch.distributed
 
 from faceloom.errors import UserError
-from faceloom.shards.faults import DamageLimit
+from faceloom.shards._reading.faults import DamageLimit
 from faceloom.shards.index import DamageError
 from faceloom.shards.plan import Draw, Plan, rank_positions
 from faceloom.shards.reader import ShardedDataset
@@ -65,7 +65,7 @@ class Loader:
     ``prefetch_mib``, but at least 1 and at most 32. Batches come in order. So does the first error, which ends the loader.
 
     A damaged sample is replaced by the plan's replacement for its position, whichever rank meets it. If the share of these
-    exceeds ``max_damaged_share``, :class:`DamageError` is raised (see :class:`faceloom.shards.faults.DamageLimit`).
+    exceeds ``max_damaged_share``, :class:`DamageError` is raised (see :class:`faceloom.shards._reading.faults.DamageLimit`).
 
     If ``torch.distributed`` is initialised, creating a loader is a collective call. The ranks then check that they follow
     the same plan from the same position, and that their first batches are disjoint. Ranks that share a model must read the

@@ -30,12 +30,12 @@ import numpy.typing as npt
 import torch
 
 from faceloom.errors import UserError
+from faceloom.shards._reading.files import DatasetFiles
+from faceloom.shards._reading.join import FieldName, Join, shared_keys
+from faceloom.shards._reading.rows import FieldRows
 from faceloom.shards.cache import FetchError, ShardCache
-from faceloom.shards.files import DatasetFiles
 from faceloom.shards.index import DamageError
-from faceloom.shards.join import FieldName, Join, shared_keys
 from faceloom.shards.layers import added_layer_of, amended_meta
-from faceloom.shards.rows import FieldRows
 from faceloom.shards.schema import FIELDS, FLOW_LAYER, TOKENS_LAYER
 
 logger = logging.getLogger(__name__)

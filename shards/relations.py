@@ -19,13 +19,13 @@ import pyarrow.parquet as pq
 import scipy
 
 from faceloom.errors import UserError
-from faceloom.shards._leases import writing
-from faceloom.shards._tracks import track_of
-from faceloom.shards.copies import Link, find_links
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.signatures import gathered
+from faceloom.shards._format.storage import parquet_source, parquet_sources, write_table
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._matching.copies import Link, find_links
+from faceloom.shards._matching.people import find_people
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
-from faceloom.shards.people import find_people
-from faceloom.shards.signatures import gathered
-from faceloom.shards.storage import parquet_source, parquet_sources, write_table
 
 RELATIONS_NAME = "relations.parquet"
 SCHEMA = pa.schema(

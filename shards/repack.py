@@ -21,24 +21,24 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._choosing import choose
-from faceloom.shards._composition import choice_lines
-from faceloom.shards._measures import MEASURES_FOLDER, read_measures, read_values, write_parts
-from faceloom.shards._selection import selection_of
-from faceloom.shards._tracks import track_of, without_stretches
-from faceloom.shards._traits import read_traits
-from faceloom.shards.captions import Caption, read_captions, write_captions
-from faceloom.shards.card import update_card
+from faceloom.shards._format.captions import Caption, read_captions, write_captions
+from faceloom.shards._format.card import update_card
+from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures, read_values, write_parts
+from faceloom.shards._format.receipts import kept_out, read_receipts, write_receipt
+from faceloom.shards._format.signatures import copy_signatures
+from faceloom.shards._format.storage import make_folder, move_folder, parquet_source
+from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
+from faceloom.shards._format.tracks import track_of, without_stretches
+from faceloom.shards._selecting.choosing import choose
+from faceloom.shards._selecting.composition import choice_lines
+from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.traits import read_traits
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.plan import permutation
-from faceloom.shards.receipts import kept_out, read_receipts, write_receipt
 from faceloom.shards.relations import read_relations, related
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.signatures import copy_signatures
-from faceloom.shards.storage import make_folder, move_folder, parquet_source
-from faceloom.shards.stored_layer import StoredLayer, check_sha256
 
 
 @dataclass(frozen=True)
@@ -275,7 +275,7 @@ def _select(base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
     """The numbers of the rows that meet ``where``, ascending."""
     chosen = np.ones(len(base.rows), bool)
     if where is not None:
-        from faceloom.shards._where import meeting  # DuckDB is slow to import
+        from faceloom.shards._selecting.where import meeting  # DuckDB is slow to import
 
         assert isinstance(base.record, DatasetRecord)
         chosen = meeting(base.root, base.record, base.rows, where).copy()

@@ -1,8 +1,8 @@
 """Proves that a dataset is whole: recomputes every digest and names everything that is damaged, missing or unexpected.
 
 The chain of trust starts at ``dataset.json`` and, for a further layer, at ``layers/<layer>.json``. Each contains its own
-checksum and the sha256 of every tar, index and ledger fragment. From there, :mod:`faceloom.shards.tar_check` continues
-byte by byte.
+checksum and the sha256 of every tar, index and ledger fragment. From there, :mod:`faceloom.shards._format.tar_check`
+continues byte by byte.
 """
 
 import hashlib
@@ -14,8 +14,10 @@ from pathlib import Path
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._measures import check_measures
-from faceloom.shards.card import SHARDS_CARD_NAME
+from faceloom.shards._format.card import SHARDS_CARD_NAME
+from faceloom.shards._format.measures import check_measures
+from faceloom.shards._format.storage import is_temporary, parquet_source, read_bytes
+from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -37,8 +39,6 @@ from faceloom.shards.layers import (
     layer_record_path,
 )
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
-from faceloom.shards.storage import is_temporary, parquet_source, read_bytes
-from faceloom.shards.tar_check import Problem, cannot_read, check_tar
 
 
 def verify(dataset_dir: Path) -> list[Problem]:

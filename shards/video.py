@@ -10,7 +10,7 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.shards.decord_reader import decord_errors, open_reader
+from faceloom.shards._reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
 _MAX_PIXELS = 8192 * 4352

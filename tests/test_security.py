@@ -32,8 +32,8 @@ from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Failed, Kept
 from faceloom.errors import UserError
 from faceloom.host.terminal import PlainConsole
-from faceloom.shards import writer
-from faceloom.shards.closed_sql import closed_database
+from faceloom.shards._format import writer
+from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import CLIP_ID
@@ -77,7 +77,7 @@ def test_no_code_of_the_project_runs_text_or_loads_a_pickle():
     running = {"eval", "exec", "compile", "pickle.load", "pickle.loads", "os.system", "yaml.load"}
     # The one exception: a measure that the user names is run, and travels from the driver to the workers.
     assert sorted((file, called) for file, called, _ in calls() if called in running) == [
-        ("curation/measure/_code.py", called) for called in ("compile", "exec", "pickle.loads")
+        ("curation/measure/_loading/code.py", called) for called in ("compile", "exec", "pickle.loads")
     ]
     for file, called, node in calls():
         given = {keyword.arg: getattr(keyword.value, "value", None) for keyword in node.keywords}

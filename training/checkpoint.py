@@ -37,9 +37,7 @@ from torch.distributed.checkpoint.storage import WriteResult
 from torch.futures import Future
 
 from faceloom.errors import UserError
-from faceloom.shards.cache import ShardCache, shared_cache
-from faceloom.shards.local_copy import borrowed_folder
-from faceloom.shards.storage import (
+from faceloom.shards._format.storage import (
     file_names,
     file_sizes,
     make_folder,
@@ -48,6 +46,8 @@ from faceloom.shards.storage import (
     remove_folder,
     write_atomic,
 )
+from faceloom.shards._reading.local_copy import borrowed_folder
+from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
 from faceloom.storage.location import is_remote
 from faceloom.storage.scratch import Scratch

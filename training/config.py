@@ -11,8 +11,8 @@ from pydantic import Field, field_validator, model_validator
 from faceloom.config import Section
 from faceloom.host.device import Device
 from faceloom.runtime.workers import WorkersConfig
+from faceloom.shards._reading.motion_weight import Variant
 from faceloom.shards.cache import CACHE_MIB
-from faceloom.shards.motion_weight import Variant
 from faceloom.shards.schema import LATENT_HEIGHT, LATENT_WIDTH
 
 SCRATCH = "scratch"
@@ -186,7 +186,7 @@ class ReferenceConfig(Section):
 
 
 class WeightConfig(Section):
-    """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards.motion_weight.motion_weight`."""
+    """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards._reading.motion_weight.motion_weight`."""
 
     variant: Variant = "norm"
     """How optical flow is scaled before Eq. 7 turns it into a weight. ``norm``: by its 99.5th percentile in the clip.

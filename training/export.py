@@ -29,10 +29,10 @@ from torch.distributed.checkpoint.state_dict_loader import load as dcp_load
 
 import faceloom
 from faceloom.errors import CheckFailed, UserError
+from faceloom.shards._format.storage import make_folder, move_folder
+from faceloom.shards._reading.local_copy import local_folder, local_model
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.local_copy import local_folder, local_model
 from faceloom.shards.schema import FPS
-from faceloom.shards.storage import make_folder, move_folder
 from faceloom.storage.location import is_remote, location
 from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_checkpoint
 from faceloom.training.config import ModelConfig, TrainConfig

@@ -16,7 +16,7 @@ import torch
 from rich.console import Console
 
 from faceloom.errors import UserError
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 from faceloom.training.config import MetricsConfig
 from faceloom.training.metrics_display import Display
 from faceloom.training.run_folder import METRICS

@@ -8,10 +8,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.host._plural import counted
-from faceloom.shards.copies import find_links
-from faceloom.shards.people import alike
+from faceloom.shards._format.signatures import gathered
+from faceloom.shards._matching.copies import find_links
+from faceloom.shards._matching.people import alike
 from faceloom.shards.relations import MIN_SIMILARITY, codes_of, kept_clips
-from faceloom.shards.signatures import gathered
 
 
 def overlap_note(data: Sequence[Path], held_out: Path) -> str | None:

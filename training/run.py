@@ -18,10 +18,10 @@ import torch.distributed as dist
 
 from faceloom.errors import UserError
 from faceloom.host.device import gpu_fault
+from faceloom.shards._format.storage import remove_folder
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
-from faceloom.shards.storage import remove_folder
 from faceloom.training import _rehearsal
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe

@@ -17,8 +17,8 @@ from typing import Any
 import faceloom
 from faceloom.config import differences
 from faceloom.errors import UserError
-from faceloom.shards.receipts import told_of
-from faceloom.shards.storage import file_names, make_folder, read_bytes, write_atomic
+from faceloom.shards._format.receipts import told_of
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
 from faceloom.storage.location import location
 
 RECORD = "run.json"

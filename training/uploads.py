@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from faceloom.shards.storage import file_names, files_below, make_folder
+from faceloom.shards._format.storage import file_names, files_below, make_folder
 from faceloom.storage import transfers
 from faceloom.storage.location import is_remote
 

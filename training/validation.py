@@ -9,7 +9,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from faceloom.shards.storage import make_folder
+from faceloom.shards._format.storage import make_folder
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.config import ValidationConfig
 from faceloom.training.diffusion.conditioning import Inputs, model_inputs

@@ -7,8 +7,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import FPS, WIDTH
-from faceloom.shards.storage import write_atomic
 from faceloom.shards.video import encode_video
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.encoding.codec import Codec

@@ -9,7 +9,7 @@ from torchvision.models import optical_flow
 
 from bench.gpu_paths.finding import Finding, compare, measure
 from bench.gpu_paths.sizes import SIZES, moving
-from faceloom.curation.measure.flow import FlowConfig, FlowEstimator
+from faceloom.curation._features.flow import FlowConfig, FlowEstimator
 
 
 def attempt(found: Finding, device: str, pairs: str) -> None:

@@ -12,6 +12,7 @@ import numpy as np
 import samples
 from measure import BATCH, SEED, Batch, Loader, main
 
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.loader import Loader as ShardLoader
@@ -19,7 +20,6 @@ from faceloom.shards.loader import resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import BASE_LAYER, LATENTS_LAYER, META_KEYS, encode_field, layer_fields
-from faceloom.shards.writer import write_layer
 
 THREADS = 2
 FINGERPRINT = "b" * 64

@@ -19,10 +19,10 @@ from typing import Any
 import numpy as np
 
 from bench.witness import noted
+from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, row
 from faceloom.curation.manifest.clips import Clip, open_manifest
-from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.workers import FaceWork
 
 SEGFAULTS, HANGS, EATS_MEMORY = "poison-segfaults", "poison-hangs", "poison-eats-memory"

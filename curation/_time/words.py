@@ -8,7 +8,7 @@ from faceloom.curation._stretches import LEFTOVER, LIMIT
 from faceloom.curation._time.table import NOT_CHOSEN, REMOVED
 from faceloom.curation.config import CurationConfig, declarations
 from faceloom.curation.rules.reasons import in_words
-from faceloom.shards._tracks import TAKEN_DOWN, TO_RECOMPUTE
+from faceloom.shards._format.tracks import TAKEN_DOWN, TO_RECOMPUTE
 
 LABELS = {
     LEFTOVER: "too short for another sample",

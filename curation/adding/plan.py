@@ -7,15 +7,15 @@ from typing import Any
 
 from faceloom import revisions
 from faceloom.config import load
+from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, recorded_config
-from faceloom.curation.measure.flow import FlowConfig
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
+from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
 from faceloom.shards.layers import LayerRecord, how_to_replace
 from faceloom.shards.schema import ADDED_LAYERS, FLOW_LAYER
 

@@ -8,8 +8,8 @@ from faceloom.curation.adding.plan import AddPlan, pool_size
 from faceloom.curation.adding.worker import AddWorker
 from faceloom.curation.workers import start_worker
 from faceloom.runtime.engine import Engine
-from faceloom.shards.layer_run import AGAIN, LayerRunner
-from faceloom.shards.layer_work import BaseSample, Encoded
+from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
+from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 
 _SAMPLE_MIB = 2
 """The tokens of a sample have 1.6 MiB, and its flow has less."""

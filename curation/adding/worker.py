@@ -4,10 +4,10 @@ from typing import Any
 
 import ray
 
+from faceloom.curation._cut.finish import FlowTools, as_stored, sample_face, sample_flow
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.steps.finish import FlowTools, as_stored, sample_face, sample_flow
 from faceloom.runtime.memory_limit import resident_mib
-from faceloom.shards.layer_work import BaseSample, Encoded, failed, read_source, whole_video
+from faceloom.shards._deriving.layer_work import BaseSample, Encoded, failed, read_source, whole_video
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts

@@ -28,10 +28,10 @@ from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._tracks import with_decided_stretches
-from faceloom.shards.receipts import KeptOut, kept_out, refuse_put_back
+from faceloom.shards._format.receipts import KeptOut, kept_out, refuse_put_back
+from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.shards._format.tracks import with_decided_stretches
 from faceloom.shards.repack import Repacked, open_source, rewrite
-from faceloom.shards.storage import make_folder, write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 logger = getLogger(__name__)

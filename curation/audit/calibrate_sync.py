@@ -8,20 +8,20 @@ from pathlib import Path
 import av
 import numpy as np
 
+from faceloom.curation._audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.sync_fit import Talk, fit, found_share, speech_in_steps
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.measure.sound import SOUND_RATE
-from faceloom.curation.measure.speech import SPEECH_FILE, SpeechFinder
-from faceloom.curation.measure.sync_fit import Talk, fit, found_share, speech_in_steps
 from faceloom.curation.samples import kept_clips
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import dequantise
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
-from faceloom.shards.storage import write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 from faceloom.weights.node_models import bring_to_node
 

@@ -6,16 +6,16 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
+from faceloom._compat.steps.examine import Trace, hand_looks
+from faceloom.curation._analyse.census import Census
+from faceloom.curation._framing.crop import outside
+from faceloom.curation._select.candidates import Candidate, FollowedClip, _view
+from faceloom.curation._vision.character import face_height_px
+from faceloom.curation._vision.motion import pose_ratio
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.character import face_height_px
-from faceloom.curation.measure.crop import outside
 from faceloom.curation.measure.hands import hand_before
-from faceloom.curation.measure.motion import pose_ratio
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.table import RULES
-from faceloom.curation.steps.candidates import Candidate, FollowedClip, _view
-from faceloom.curation.steps.census import Census
-from faceloom.curation.steps.examine import Trace, hand_looks
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.landmarks.landmarker import landmark_box

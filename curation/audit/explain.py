@@ -19,8 +19,8 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards.dataset import DatasetRecord, tar_path
-from faceloom.shards.ustar import BLOCK, padding
 
 _WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
 _OUTCOME = ("outcome", "rule", "value", "threshold", "stage", "error", "message")

@@ -12,6 +12,7 @@ import cv2
 import numpy as np
 import pyarrow.compute as pc
 
+from faceloom.curation._features.flow import CELL, STRIDE
 from faceloom.curation.audit.rejected_sheet import write_rejected
 from faceloom.curation.audit.sheets import (
     BACKGROUND,
@@ -35,12 +36,11 @@ from faceloom.curation.audit.sheets import (
 )
 from faceloom.curation.audit.views import views
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.measure.flow import CELL, STRIDE
 from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.motion_weight import motion_weight
+from faceloom.shards._reading.motion_weight import motion_weight
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.overwriting import refuse_foreign

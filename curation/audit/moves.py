@@ -16,7 +16,7 @@ from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import guarded
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 _HEADER = (

@@ -14,6 +14,8 @@ import cv2
 import numpy as np
 import pyarrow as pa
 
+from faceloom._compat.steps.examine import FaceTools, Findings, Trace, examine
+from faceloom.curation._clock import StepClock
 from faceloom.curation.audit.evidence import Evidence, evidence
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.sheets import (
@@ -41,15 +43,13 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, rules_under
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.examine import FaceTools, Findings, Trace, examine
 from faceloom.errors import UserError
 from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
+from faceloom.shards._format.receipts import refuse_put_back
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import refuse_put_back
 from faceloom.storage.location import is_remote, location
 
 _CHART_HEIGHT = 120

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.shards.storage import make_folder, write_atomic
+from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 Picture = NDArray[np.uint8]

@@ -24,8 +24,8 @@ from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.curation.audit.views import _dataset, joined, views
 from faceloom.errors import UserError
-from faceloom.shards._measures import usable_measures
-from faceloom.shards.closed_sql import closed_database
+from faceloom.shards._format.measures import usable_measures
+from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
 
 

@@ -17,9 +17,9 @@ from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.shards import relations
+from faceloom.shards._format.storage import is_temporary, parquet_source
 from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
-from faceloom.shards.storage import is_temporary, parquet_source
 from faceloom.storage.location import is_remote
 
 _LEDGER = pa.schema([*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)])

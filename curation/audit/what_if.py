@@ -14,9 +14,9 @@ import pyarrow.compute as pc
 
 from faceloom.curation import _batches
 from faceloom.curation._batches import Fragments, Numbering
+from faceloom.curation._vision.leap_marks import shots_differ
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
 from faceloom.curation.ledger import SCHEMA, read_fragments, read_ledger
-from faceloom.curation.measure.leap_marks import shots_differ
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
 from faceloom.curation.rules.redecide import (

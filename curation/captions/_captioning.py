@@ -16,9 +16,9 @@ from faceloom.curation.captions.store import Caption, label_caption, read_captio
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
+from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
-from faceloom.shards.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards.schema import decode_field
 from faceloom.storage.location import location
 

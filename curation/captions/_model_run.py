@@ -14,7 +14,7 @@ from faceloom.runtime._runner import Runner
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
-from faceloom.shards._leases import writing
+from faceloom.shards._format.leases import writing
 from faceloom.shards.dataset import DatasetRecord
 
 _REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}

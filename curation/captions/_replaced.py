@@ -6,8 +6,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.fingerprint import fingerprint
+from faceloom.shards._format.storage import parquet_source, remove_folder, write_table
 from faceloom.shards.dataset import part_name
-from faceloom.shards.storage import parquet_source, remove_folder, write_table
 
 
 class Replaced:

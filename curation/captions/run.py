@@ -8,7 +8,7 @@ from pathlib import Path
 
 from faceloom.curation.captions._captioning import Captioning, answer_of
 from faceloom.curation.captions.sources import CaptionSource
-from faceloom.shards._leases import writing
+from faceloom.shards._format.leases import writing
 from faceloom.shards.dataset import DatasetRecord
 
 

@@ -1,11 +1,11 @@
-"""Captions beside the ledger, see :mod:`faceloom.shards.captions`, and those that a clip's labels hold."""
+"""Captions beside the ledger, see :mod:`faceloom.shards._format.captions`, and those that a clip's labels hold."""
 
 import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from faceloom.shards.captions import (
+from faceloom.shards._format.captions import (
     CAPTIONS_FOLDER,
     COLUMNS,
     SCHEMA,

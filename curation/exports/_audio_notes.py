@@ -3,12 +3,12 @@
 import shlex
 from collections.abc import Iterator
 
+from faceloom.curation._audio import roles as _roles
 from faceloom.curation.config import recorded_config
 from faceloom.curation.exports._audio_rules import is_judged_later
 from faceloom.curation.exports.plan import ExportPlan
-from faceloom.curation.measure import _roles
 from faceloom.host._plural import counted
-from faceloom.shards._measures import find_measure
+from faceloom.shards._format.measures import find_measure
 from faceloom.shards.dataset import DatasetRecord
 
 

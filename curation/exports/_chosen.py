@@ -16,13 +16,13 @@ import pyarrow.parquet as pq
 from faceloom.curation.exports.outcomes import read_fragment
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.shards._choosing import choose
-from faceloom.shards._composition import choice_lines
-from faceloom.shards._selection import Selection
-from faceloom.shards._traits import ledger_fragments, read_traits, samples_meeting
+from faceloom.shards._format.receipts import COLUMNS, kept_out
+from faceloom.shards._format.storage import write_table
+from faceloom.shards._selecting.choosing import choose
+from faceloom.shards._selecting.composition import choice_lines
+from faceloom.shards._selecting.selection import Selection
+from faceloom.shards._selecting.traits import ledger_fragments, read_traits, samples_meeting
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.receipts import COLUMNS, kept_out
-from faceloom.shards.storage import write_table
 
 _NAME = "chosen.parquet"
 

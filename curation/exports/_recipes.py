@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from faceloom.curation.exports._sizes import Size, area, spelled
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 
 
 @dataclass(frozen=True)

@@ -6,21 +6,21 @@ from typing import Any
 
 import numpy as np
 
+from faceloom.curation._analyse.census import census_times
+from faceloom.curation._framing.crop import CropWindow, head_boxes
+from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
+from faceloom.curation._framing.neighbours import corners, covered, crop_apart
+from faceloom.curation._vision.bars import BarFinder
+from faceloom.curation._vision.bystanders import bystanders
+from faceloom.curation._vision.character import Cast, _linked, face_height_px
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.silhouettes import SilhouetteFinder, between, lasting
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
-from faceloom.curation.measure._company import corners, covered, crop_apart
-from faceloom.curation.measure._framing import ExportConfig, Subject, choose_frame, face_in
-from faceloom.curation.measure._silhouettes import SilhouetteFinder, between, lasting
-from faceloom.curation.measure.bars import BarFinder
-from faceloom.curation.measure.bystanders import bystanders
-from faceloom.curation.measure.character import Cast, _linked, face_height_px
-from faceloom.curation.measure.crop import CropWindow, head_boxes
-from faceloom.curation.measure.faces import FaceFinder
 from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
 from faceloom.curation.model_files import _silhouette_weights, census_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.steps.census import census_times
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 from faceloom.weights.models import model_path

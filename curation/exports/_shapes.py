@@ -3,10 +3,10 @@
 from contextlib import suppress
 from typing import get_args
 
+from faceloom.curation._framing.export_crop import ExportConfig, Framing
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.targets import SAMPLE_S, Target
-from faceloom.curation.measure._framing import ExportConfig, Framing
 from faceloom.errors import UserError
 from faceloom.shards.schema import FRAMES
 

@@ -19,9 +19,9 @@ from faceloom.curation.exports.outcomes import (
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.ledger import read_fragments
 from faceloom.runtime import logs
+from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
+from faceloom.shards._format.storage import file_names, remove_temporaries, write_table
 from faceloom.shards.dataset import ledger_path
-from faceloom.shards.receipts import COLUMNS, KeptOut, kept_out
-from faceloom.shards.storage import file_names, remove_temporaries, write_table
 
 _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
 

@@ -5,8 +5,8 @@ import unicodedata
 from collections.abc import Collection
 from pathlib import Path
 
+from faceloom.curation._audio.said import LANGUAGE_COLUMN, WORDS_COLUMN, Transcript, Word
 from faceloom.curation._measured import measured_rows
-from faceloom.curation.measure._said import LANGUAGE_COLUMN, WORDS_COLUMN, Transcript, Word
 from faceloom.errors import UserError
 
 __all__ = ["Transcript", "Word", "prompt", "tells_speech", "transcripts"]

@@ -23,7 +23,7 @@ from faceloom.curation.exports.targets import TEXTS, Part, Target
 from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, probe, skim
 from faceloom.errors import UserError
-from faceloom.shards.decord_reader import import_decord
+from faceloom.shards._reading.decord_reader import import_decord
 
 _RATE = 0.005
 """By which share the rate of a video may differ: 23.976 and 29.97 pass as 24 and 30."""

@@ -14,6 +14,9 @@ import numpy as np
 import ray
 from numpy.typing import NDArray
 
+from faceloom.curation._clock import StepClock
+from faceloom.curation._framing.crop import CropWindow, render_window
+from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._words import Transcript, prompt
@@ -27,16 +30,13 @@ from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig, read_sound
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, sample_indices
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.crop import CropWindow, render_window
 from faceloom.curation.measure.sound import SOUND_RATE
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.fetch import FetchError, LocalSource, _Sources
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
+from faceloom.shards._format.storage import replacement, write_atomic
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
-from faceloom.shards.storage import replacement, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 from faceloom.weights.node_models import bring_to_node

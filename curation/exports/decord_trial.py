@@ -9,7 +9,7 @@ from multiprocessing.connection import Connection
 
 from faceloom.curation.exports.rows import Fault
 from faceloom.runtime.subprocesses import Child
-from faceloom.shards.decord_reader import decord_errors, import_decord, open_reader
+from faceloom.shards._reading.decord_reader import decord_errors, import_decord, open_reader
 
 _SILENCE_S = 60.0
 """If decord gives no frame for so long, it hangs."""

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._words import tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
-from faceloom.curation.measure._roles import LISTENS, OVERLAPS
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
 

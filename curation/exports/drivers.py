@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation.exports.pairs import BOX_FPS, SIDES, read_pairs
 from faceloom.curation.footage.video import Probe
-from faceloom.curation.measure.crop import CropWindow
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.schema import HEIGHT, WIDTH

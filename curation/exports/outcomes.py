@@ -11,8 +11,8 @@ import pyarrow.parquet as pq
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, write_lists
 from faceloom.errors import UserError
+from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import part_name
-from faceloom.shards.storage import write_table
 
 SCHEMA = pa.schema(
     [

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import Field
 
+from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import recorded_config
@@ -26,17 +27,16 @@ from faceloom.curation.exports.outcomes import fragment_path, read_fragment
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._framing import ExportConfig
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._selection import Selection
+from faceloom.shards._format.receipts import COLUMNS, kept_out, told_of
+from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.storage import make_folder, read_bytes
+from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
-from faceloom.shards.receipts import COLUMNS, kept_out, told_of
-from faceloom.shards.record import SealedRecord
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.storage import make_folder, read_bytes
 
 RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
@@ -191,7 +191,7 @@ def _chosen(
     dataset: Path, base: DatasetRecord, where: str, out: Path, done: Collection[int]
 ) -> tuple[frozenset[str], ...]:
     """The samples of each part that meet ``where``. In the parts that are ``done``, they must be those of the export."""
-    from faceloom.shards._where import meeting  # DuckDB is slow to import
+    from faceloom.shards._selecting.where import meeting  # DuckDB is slow to import
 
     ledgers = read_fragments([ledger_path(dataset, part) for part in range(base.manifest.blocks)], None)
     taken_down = kept_out(dataset)

@@ -15,7 +15,7 @@ from faceloom.runtime.failures import Failure
 from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
-from faceloom.shards.storage import remove_temporaries
+from faceloom.shards._format.storage import remove_temporaries
 from faceloom.storage.transfers import StorageConfig
 from faceloom.weights.node_models import bring_to_node
 

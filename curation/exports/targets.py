@@ -31,8 +31,8 @@ from faceloom.curation.exports.loaders import (
     Loader,
 )
 from faceloom.errors import UserError
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.shards.storage import write_atomic
 
 Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption"]
 """What a model reads of a clip.

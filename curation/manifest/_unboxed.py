@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.manifest.clips import Clip, Manifest
-from faceloom.shards.receipts import KeptOut
+from faceloom.shards._format.receipts import KeptOut
 
 _READ_CLIPS = 4096
 

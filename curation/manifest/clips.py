@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 from faceloom.curation.manifest.edited import as_meant
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.storage_errors import holds_secret

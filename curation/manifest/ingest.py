@@ -22,7 +22,7 @@ from faceloom.curation.manifest.adapters.table import Dataset
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
 from faceloom.curation.manifest.duplicates import Candidate, duplicates, file_size
 from faceloom.errors import UserError
-from faceloom.shards.storage import write_atomic
+from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 

@@ -1,1 +1,1 @@
-"""What can be measured in footage: one module per measure, each with its settings."""
+"""Measures: what one is, what it sees of a window, and those that come with Faceloom."""

@@ -5,12 +5,13 @@ from typing import Any
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation.measure._roles import LISTENS, MEASURE, MOST_LISTENING_S, OVERLAPS, REVISION
-from faceloom.curation.measure._turns import Turns, seconds, turns_around
-from faceloom.curation.measure._voices import Lips, Voices
+from faceloom.curation._audio.lip_sync import LipSync, lip_shape
+from faceloom.curation._audio.roles import LISTENS, MEASURE, MOST_LISTENING_S, OVERLAPS, REVISION
+from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.turns import Turns, seconds
+from faceloom.curation._audio.voices import Lips, Voices
+from faceloom.curation.measure._turns import turns_around
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.lip_sync import LipSync, lip_shape
-from faceloom.curation.measure.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE, SourceWindow, Window
 from faceloom.weights.models import model_path
 

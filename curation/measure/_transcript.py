@@ -10,12 +10,12 @@ import av
 import numpy as np
 from safetensors import SafetensorError, safe_open
 
+from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.transcribing import Recording, Tools
+from faceloom.curation._audio.whisper import FILES, MODEL_KEY, Whisper, languages
 from faceloom.curation.footage.sample_video import sound_blocks
-from faceloom.curation.measure._roles import other_voice
-from faceloom.curation.measure._transcribing import Recording, Tools
-from faceloom.curation.measure._whisper import FILES, MODEL_KEY, Whisper, languages
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.weights import hub

@@ -1,95 +1,18 @@
-"""Who speaks when in a shot. It is worked out piece by piece, once, and only near the windows that are asked for."""
+"""Lips and turns of a shot, which the measures of audio share."""
 
 import math
-from collections.abc import Callable, Sequence
 
 import av
 import numpy as np
 
+from faceloom.curation._audio.lip_sync import lip_shape
+from faceloom.curation._audio.speech import SOUND_RATE, SpeechFinder
+from faceloom.curation._audio.turns import Turns
+from faceloom.curation._audio.voices import Lips
+from faceloom.curation._vision.character import face_height_px
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure._roles import MOST_LISTENING_S, MOST_OVERLAP_S
-from faceloom.curation.measure._voices import MOMENT_S, Lips, Voices, voices
-from faceloom.curation.measure.character import face_height_px
-from faceloom.curation.measure.lip_sync import lip_shape
-from faceloom.curation.measure.speech import SpeechFinder
-from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
+from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.landmarks.geometry import metric_landmarks, pieces
-
-_PIECE, _CONTEXT = 60, 30  # moments that are decided together, and that are heard on both sides of them
-_OTHER_TURN = 3  # moments in a row that end a person's turn
-
-
-class Turns:
-    """The voices from ``start_s`` to ``stop_s``, for the person with the lips ``own``.
-
-    ``read(start_s, duration_s)`` gives the audio float32 ``[1, N]`` at 16 kHz, or None if there is none.
-    """
-
-    def __init__(
-        self,
-        own: Lips,
-        others: Sequence[Lips],
-        read: Callable[[float, float], np.ndarray | None],
-        start_s: float,
-        stop_s: float,
-        finder: SpeechFinder,
-    ) -> None:
-        self._own, self._others, self._read, self._finder = own, others, read, finder
-        self._start_s, self._stop_s = start_s, stop_s
-        self._moments = max(1, round((stop_s - start_s) / MOMENT_S))
-        self._pieces: dict[int, np.ndarray | None] = {}
-
-    def between(self, start_s: float, stop_s: float) -> Voices | None:
-        """The moments between these times; None if their audio cannot be decoded."""
-        first = min(self._moment(start_s), self._moments - 1)
-        end = max(self._moment(stop_s), first + 1)
-        found = []
-        for number in range(first // _PIECE, math.ceil(end / _PIECE)):
-            if number not in self._pieces:
-                self._pieces[number] = self._decide(number * _PIECE)
-            if (piece := self._pieces[number]) is None:
-                return None
-            found.append(piece)
-        return Voices(*np.concatenate(found, axis=1)[:, first % _PIECE :][:, : end - first])
-
-    def has_other_voice(self, start_s: float, stop_s: float) -> bool:
-        """Whether the measure ``speaker`` finds too much of another voice between these times."""
-        found = self.between(start_s, stop_s)
-        return found is not None and (
-            seconds(found.listening) > MOST_LISTENING_S or seconds(found.overlap) > MOST_OVERLAP_S
-        )
-
-    def turn(self, start_s: float, stop_s: float, reach_s: float) -> tuple[float, float]:
-        """These times, widened by up to ``reach_s`` on each side, until another voice is heard."""
-
-        def free_s(found: Voices | None, step: int) -> float:
-            if found is None:
-                return 0.0
-            foreign = np.append((found.listening | found.overlap)[::step], np.ones(_OTHER_TURN, bool))
-            begins = np.lib.stride_tricks.sliding_window_view(foreign, _OTHER_TURN).all(axis=1)
-            return float(begins.argmax()) * MOMENT_S
-
-        before_s = free_s(self.between(start_s - reach_s, start_s), -1)
-        after_s = free_s(self.between(stop_s, stop_s + reach_s), 1)
-        return max(self._start_s, start_s - before_s), min(self._stop_s, stop_s + after_s)
-
-    def _moment(self, time_s: float) -> int:
-        return min(max(0, round((time_s - self._start_s) / MOMENT_S)), self._moments)
-
-    def _decide(self, first: int) -> np.ndarray | None:
-        """The fields of :class:`Voices` for the piece that begins at the moment ``first``."""
-        begin, end = max(0, first - _CONTEXT), min(self._moments, first + _PIECE + _CONTEXT)
-        start_s = self._start_s + begin * MOMENT_S
-        sound = self._read(start_s, (end - begin) * MOMENT_S)
-        if sound is None:
-            return None
-        found = voices(self._own, self._others, sound[0], self._finder.probabilities([sound]), start_s)
-        return np.stack(found)[:, first - begin :][:, :_PIECE]
-
-
-def seconds(moments: np.ndarray) -> float:
-    """How long those of the ``moments[N]`` last that are True."""
-    return round(float(moments.sum()) * MOMENT_S, 3)
 
 
 def turns_around(window: SourceWindow, finder: SpeechFinder) -> Turns:

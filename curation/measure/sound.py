@@ -11,19 +11,19 @@ import av
 import numpy as np
 from pydantic import Field, model_validator
 
+from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
+from faceloom.curation._audio.roles import REVISION
+from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.footage.sample_video import read_sound, sound_blocks
 from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.measure._roles import REVISION
 from faceloom.curation.measure._turns import lips_of, turns_around
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
-from faceloom.curation.measure.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.view import SOUND_RATE as SOUND_RATE
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path, user_path
 
 if TYPE_CHECKING:
-    from faceloom.curation.measure.syncnet import SyncNet
+    from faceloom.curation._audio.syncnet import SyncNet
 
 SPEECH_KEY = "sound.measure"
 """The config key that asks for the network that hears speech."""
@@ -109,7 +109,7 @@ class SoundConfig(Measure):
         turns = [f"turns {REVISION}"] if self.own_turns else []
         if not self.syncnet:
             return [*super().weight_hashes(), LipSync.read(self.sync_fit).fingerprint, *turns]
-        from faceloom.curation.measure.syncnet import SyncNet
+        from faceloom.curation._audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
         SyncNet(file)  # else a wrong file would stop only the workers
@@ -167,7 +167,7 @@ class SoundTools:
         """Raises :class:`faceloom.errors.UserError` if a file is missing or wrong."""
         syncnet = None
         if config.syncnet:
-            from faceloom.curation.measure.syncnet import SyncNet
+            from faceloom.curation._audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
         return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), LipSync.read(config.sync_fit), syncnet)
@@ -275,7 +275,7 @@ def _sync(
         seen = lip_features(heard.lips[compared], times_s[compared], start_s, len(features))
         delay, least = tools.sync.delay(seen, features), LEAST_GAIN
     else:
-        from faceloom.curation.measure.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
+        from faceloom.curation._audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
 
         at_s = start_s + np.arange(sound.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
         faces = _faces(shot, np.flatnonzero(compared)[found], at_s)
@@ -286,7 +286,7 @@ def _sync(
 
 def _faces(shot: Shot, seen: np.ndarray, at_s: np.ndarray) -> Iterator[np.ndarray]:
     """The face at the times ``at_s[T]``, for SyncNet. It was found in the frames ``seen`` of the shot."""
-    from faceloom.curation.measure.syncnet_input import face_picture, face_places  # imports SciPy
+    from faceloom.curation._audio.syncnet_input import face_picture, face_places  # imports SciPy
 
     record = shot.record
     points = record.points[seen, :, :2] * [record.width, record.height]

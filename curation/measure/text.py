@@ -7,9 +7,9 @@ import cv2
 import numpy as np
 from pydantic import Field
 
+from faceloom.curation._framing.crop import CropWindow, render_window
+from faceloom.curation._networks.text_networks import TextFinder, refuse_old_opencv
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.crop import CropWindow, render_window
-from faceloom.curation.measure.text_networks import TextFinder, refuse_old_opencv
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.record import to_crop
 from faceloom.shards.schema import HEIGHT

@@ -9,15 +9,13 @@ from typing import Any
 import av
 import numpy as np
 
+from faceloom.curation._audio.speech import SOUND_RATE as SOUND_RATE
+from faceloom.curation._features.face_tokens import align_face
+from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, Probe
-from faceloom.curation.measure.crop import CropWindow, render_window
-from faceloom.curation.measure.face_tokens import align_face
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.record import LandmarkRecord, to_crop
-
-SOUND_RATE = 16_000
-"""Samples per second of the audio that measures get; one channel."""
 
 
 class Window(ABC):

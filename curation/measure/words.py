@@ -8,8 +8,8 @@ import numpy as np
 from pydantic import BeforeValidator, Field, StringConstraints, field_validator
 
 from faceloom.config import Section
+from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder, siglip_pixels
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.face_tokens import FaceConfig, describe_encoder, siglip_pixels
 from faceloom.curation.measure.view import Window
 from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference, torch_device

@@ -140,7 +140,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("contested_share") > 0,
     ),
     Effect(("shots",), "measurement", "decides where a shot ends", stale=_measured_from("track")),
-    # Not for every clip: faceloom.curation.measure.leap_marks tells for which.
+    # Not for every clip: faceloom.curation._vision.leap_marks tells for which.
     Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),
     Effect(
         ("occlusion.max_point_change", "occlusion.max_point_share", "occlusion.max_turn_deg"),

@@ -18,7 +18,7 @@ from faceloom.evaluation.pairing.rules import decide
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.runtime.subprocesses import apart
-from faceloom.shards.storage import write_table
+from faceloom.shards._format.storage import write_table
 from faceloom.storage.overwriting import has_columns, refuse_foreign
 
 _EVERY_S = 10.0

@@ -8,7 +8,7 @@ from faceloom.building._result import BuildResult
 from faceloom.building._run import Build
 from faceloom.curation.measure.base import Measure
 from faceloom.runtime._calls import calling, expanded, overrides_of
-from faceloom.shards._selection import selection_of
+from faceloom.shards._selecting.selection import selection_of
 from faceloom.storage.location import local_path
 
 

@@ -13,7 +13,7 @@ from faceloom.curation.manifest.adapters.table import FOLDER, LIST
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES, Tree, absolute, read_tree
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
-from faceloom.shards.storage import read_bytes
+from faceloom.shards._format.storage import read_bytes
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.transfers import download

@@ -8,6 +8,8 @@ from typing import Any
 
 from faceloom.building._hardware import transcript_settings
 from faceloom.config import load, values
+from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
+from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config, with_measures
 from faceloom.curation.exports._audio_rules import audio_limits, has_limits
 from faceloom.curation.exports._shapes import SLACK_S, crops_of, window_seconds
@@ -16,13 +18,11 @@ from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import RECORD, ExportRecord, frames_of, read_record, refuse_unpaired
 from faceloom.curation.exports.targets import Target, target_of
-from faceloom.curation.measure._framing import ExportConfig
-from faceloom.curation.measure._roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
-from faceloom.shards._selection import Selection
+from faceloom.shards._format.storage import file_names
+from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
-from faceloom.shards.storage import file_names
 from faceloom.storage.location import is_remote
 
 _LONGEST_S = 10.0

@@ -45,10 +45,10 @@ from faceloom.errors import UserError
 from faceloom.runtime import _foreseen, logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
-from faceloom.shards._leases import writing
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import kept_out
-from faceloom.shards.storage import write_atomic
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node

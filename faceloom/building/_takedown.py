@@ -17,8 +17,8 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
 from faceloom.storage.location import is_remote
 
 _READ_CLIPS = 4096

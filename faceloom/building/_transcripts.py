@@ -8,11 +8,11 @@ from rich.console import Console
 
 from faceloom.building._request import Request
 from faceloom.config import load
+from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation.config import CurationConfig, own_measures, with_measures
 from faceloom.curation.exports.targets import target_of
-from faceloom.curation.measure._said import WORDS_COLUMN
 from faceloom.errors import UserError
-from faceloom.shards._measures import MeasureRecord, find_measure
+from faceloom.shards._format.measures import MeasureRecord, find_measure
 from faceloom.shards.dataset import DatasetRecord
 
 _MEASURE = "transcript"

@@ -27,15 +27,15 @@ def add(
 
     The settings are those of `faceloom curate`. Without --config, flow has those that the dataset was curated with.
     """
+    from faceloom.curation._features.face_tokens import fetch_encoder
     from faceloom.curation.adding.display import advice, model_words, plan_table
     from faceloom.curation.adding.plan import pool_size, prepare
     from faceloom.curation.adding.run import AddRunner
-    from faceloom.curation.measure.face_tokens import fetch_encoder
     from faceloom.curation.model_files import flow_weights
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards.layer_ledger import read_outcomes, summary_lines
+    from faceloom.shards._deriving.layer_ledger import read_outcomes, summary_lines
     from faceloom.weights.node_models import bring_to_node
 
     console = text_console()

@@ -74,7 +74,7 @@ def build(
     """
     from faceloom.building._request import Request
     from faceloom.building._run import Build
-    from faceloom.shards._selection import selection_of
+    from faceloom.shards._selecting.selection import selection_of
 
     request = Request(
         footage,

@@ -11,8 +11,8 @@ commands = typer.Typer()
 @commands.command("card", epilog="Example: faceloom card dataset")
 def card(dataset: DatasetFolder) -> None:
     """Write a dataset's README.md, with sources, licences, rules and counts. Hugging Face `datasets` needs it."""
-    from faceloom.shards._leases import writing
-    from faceloom.shards.card import CARD_NAME, update_card
+    from faceloom.shards._format.card import CARD_NAME, update_card
+    from faceloom.shards._format.leases import writing
     from faceloom.shards.dataset import DatasetRecord
 
     DatasetRecord.load_complete(dataset)  # no lease is written into a folder that is no dataset

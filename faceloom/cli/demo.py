@@ -93,8 +93,8 @@ def demo(
 
 def _face_encoder(overrides: list[str], console: Console) -> str:
     """SigLIP, unless ``overrides`` name another encoder. If the model cannot be had, its stand-in."""
+    from faceloom.curation._features.face_tokens import fetch_encoder
     from faceloom.curation.config import CurationConfig
-    from faceloom.curation.measure.face_tokens import fetch_encoder
 
     face = config.load(CurationConfig, None, ["face.encoder=siglip", *overrides]).face
     try:

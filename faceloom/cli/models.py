@@ -72,8 +72,8 @@ def models_fetch(
     for row in (large[name] for name in wanted if name in large):
         typer.echo(f"{row.name}: {hub.fetch(row.hub_id, *row.parts, wanted_by=row.name)}")
     if for_config:
+        from faceloom.curation._features.face_tokens import fetch_encoder
         from faceloom.curation.config import CurationConfig
-        from faceloom.curation.measure.face_tokens import fetch_encoder
 
         try:
             fetch_encoder(config.load(CurationConfig, for_config).face)

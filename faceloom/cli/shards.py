@@ -41,7 +41,7 @@ group = typer.Typer(
 @group.command("stats", epilog="Example: faceloom shards stats dataset --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Show how many shards, samples and bytes a dataset has, by layer and field."""
-    from faceloom.shards.stats import stats
+    from faceloom.shards._format.stats import stats
 
     layers = stats(dataset)
     if as_json:
@@ -81,10 +81,10 @@ def shards_composition(
 
     With --where, caps or --take, it shows what `shards repack` would select.
     """
-    from faceloom.shards._choosing import choose
-    from faceloom.shards._composition import choice_lines, composition, composition_lines
-    from faceloom.shards._selection import selection_of
-    from faceloom.shards._traits import read_traits, samples_meeting
+    from faceloom.shards._selecting.choosing import choose
+    from faceloom.shards._selecting.composition import choice_lines, composition, composition_lines
+    from faceloom.shards._selecting.selection import selection_of
+    from faceloom.shards._selecting.traits import read_traits, samples_meeting
     from faceloom.shards.dataset import DatasetRecord
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
@@ -248,7 +248,7 @@ def shards_export(
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards._selection import selection_of
+    from faceloom.shards._selecting.selection import selection_of
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
     note_idle({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")

@@ -14,7 +14,7 @@ from faceloom.host._plural import counted
 from faceloom.storage.location import is_remote, location
 
 if TYPE_CHECKING:
-    from faceloom.shards.takedown import Found
+    from faceloom.shards._removing.takedown import Found
 
 commands = typer.Typer()
 
@@ -78,7 +78,7 @@ def takedown(
     from contextlib import ExitStack
 
     from faceloom.building._takedown import Beside
-    from faceloom.shards.takedown import Request, find, reserved, take_down
+    from faceloom.shards._removing.takedown import Request, find, reserved, take_down
 
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
     console = text_console()

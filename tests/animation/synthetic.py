@@ -6,8 +6,8 @@ import numpy as np
 
 from faceloom.animation.driving import DrivingVideo
 from faceloom.animation.portrait import Portrait
+from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation.footage.video import probe, sample_indices
-from faceloom.curation.measure.crop import CropWindow
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
 

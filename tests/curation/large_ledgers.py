@@ -18,10 +18,10 @@ from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, REJECTED, r
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
 from faceloom.shards import relations
-from faceloom.shards._measures import Column, MeasureRecord, write_part
-from faceloom.shards._tracks import track_of
+from faceloom.shards._format.measures import Column, MeasureRecord, write_part
+from faceloom.shards._format.storage import make_folder
+from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
-from faceloom.shards.storage import make_folder
 
 STAGES: tuple[Scope, ...] = ("probe", "census", "track", "window", "flow")
 _FAILED_SHARE = 0.02

@@ -13,13 +13,13 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
-from faceloom.shards import takedown
+from faceloom.shards._format.writer import write_layer
+from faceloom.shards._removing import takedown
+from faceloom.shards._removing.takedown import Request, reserved
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, ledger_path
 from faceloom.shards.index import read_layer_file
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.takedown import Request, reserved
 from faceloom.shards.verify import verify
-from faceloom.shards.writer import write_layer
 
 SETTINGS = CurationConfig.model_validate({"run": {"block_clips": 2}})
 

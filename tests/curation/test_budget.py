@@ -14,9 +14,9 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.schema import BASE_LAYER, encode_field
-from faceloom.shards.writer import write_layer
 from tests.conftest import Run
 from tests.curation.datasets import blank_sample
 from tests.curation.ledgers import _FILES

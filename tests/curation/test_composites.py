@@ -16,11 +16,11 @@ from bench.filter_cases import FPS, LENGTH, composites
 from bench.filter_labels import Label, Mark, Result, Sample, judge
 from bench.filter_runs import decide
 from faceloom import config
+from faceloom._compat.steps.examine import FaceTools
+from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.steps.examine import FaceTools
 from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.geometry import read_geometry
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from faceloom.config import values
+from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.adapters.table import DATASETS
-from faceloom.curation.measure.motion import MotionConfig
 from faceloom.curation.rules.effects import effect_of, leaves
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES

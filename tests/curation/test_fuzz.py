@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from bench.mutations import KINDS, mutate
+from faceloom.curation._analyse.sampling import sample
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, VideoConfig, VideoError, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.steps.sampling import sample
 from faceloom.runtime.memory_limit import resident_mib
 from tests.videos import clicks, number_of, numbered, write
 

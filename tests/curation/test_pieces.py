@@ -9,17 +9,17 @@ import numpy as np
 import pytest
 
 from faceloom.curation import _lengths, workers
+from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._pieces import piece_s, pieces_of
+from faceloom.curation._pipeline import fetch
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import _expected_samples, _prepare, large_block
-from faceloom.curation.steps import fetch
-from faceloom.curation.steps.sampling import sample
 from faceloom.runtime.progress import Progress, describe, read_state
-from faceloom.shards import takedown
-from faceloom.shards.takedown import Request, reserved
+from faceloom.shards._removing import takedown
+from faceloom.shards._removing.takedown import Request, reserved
 from faceloom.shards.verify import verify
 from tests.curation.test_additions import carry_out, whole
 

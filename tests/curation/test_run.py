@@ -16,7 +16,7 @@ from faceloom.runtime.failures import Loss
 from faceloom.runtime.lease_file import lease_path
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
-from faceloom.shards.signatures import Signature
+from faceloom.shards._format.signatures import Signature
 
 LONG, LONGER = (Clip("set", "a.mp4", "/a.mp4", 0.0, t1_s) for t1_s in (20.0, 30.0))
 WINDOW = replace(LONG, t0_s=4.0, t1_s=8.083333)

@@ -7,16 +7,16 @@ from typing import Any
 import numpy as np
 import pytest
 
+from faceloom._compat.steps.examine import Findings, Passed
 from faceloom.curation import workers
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._cut.drafts import Draft
+from faceloom.curation._select.candidates import Candidate, best_measured, best_windows
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.steps.candidates import Candidate, best_measured, best_windows
-from faceloom.curation.steps.drafts import Draft
-from faceloom.curation.steps.examine import Findings, Passed
-from faceloom.curation.steps.sampling import Sampling
 from faceloom.curation.workers import FaceWork
 from tests.curation.rules.test_table import GOOD
 

@@ -21,11 +21,11 @@ from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._format.stats import stats
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, tar_path
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.repack import repack, rewrite
-from faceloom.shards.stats import stats
 from faceloom.shards.verify import verify
 from faceloom.training.batches.datasets import TrainingData
 from tests.e2e.command import BARE, committed, curate, faceloom, kill_at, tree

@@ -17,11 +17,11 @@ import webdataset
 from faceloom.animation.demo import MAKERS, mean
 from faceloom.cli.demo import FOOTAGE, goes_on
 from faceloom.config import load
+from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.demo import DEMO
 from faceloom.curation.demo_man import held_out_keys
 from faceloom.curation.ledger import manifest_rows, read_ledger
-from faceloom.curation.measure.faces import FaceFinder
 from faceloom.evaluation.footage import of_file
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord

@@ -11,9 +11,9 @@ import torch
 from huggingface_hub import constants
 from transformers import AutoImageProcessor, SiglipVisionModel
 
+from faceloom.curation._cut.finish import sample_face
+from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
 from faceloom.curation.manifest.clips import write_manifest
-from faceloom.curation.measure.face_tokens import FaceConfig, describe_encoder
-from faceloom.curation.steps.finish import sample_face
 from faceloom.shards.video import decode_video
 from faceloom.weights import hub
 from tests.e2e.command import curate

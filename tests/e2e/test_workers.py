@@ -14,12 +14,12 @@ import ray
 from prometheus_client.parser import text_string_to_metric_families
 
 from faceloom import config
+from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
-from faceloom.curation.steps.drafts import Draft
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress

@@ -3,8 +3,8 @@
 import cv2
 import numpy as np
 
-from faceloom.curation.measure.face_tokens import NOSE
-from faceloom.curation.measure.recognition import TEMPLATE, align
+from faceloom.curation._features.face_tokens import NOSE
+from faceloom.curation._vision.recognition import TEMPLATE, align
 from faceloom.evaluation.video import shrunk
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 

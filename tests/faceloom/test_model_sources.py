@@ -10,8 +10,8 @@ import pytest
 import torch
 from torchvision.models.optical_flow import Raft_Large_Weights, Raft_Small_Weights
 
-from faceloom.curation.measure.flow import FlowConfig
-from faceloom.curation.measure.raft import load_raft
+from faceloom.curation._features.flow import FlowConfig
+from faceloom.curation._networks.raft import load_raft
 from faceloom.errors import UserError
 from faceloom.weights import models
 from tests import fetched

@@ -13,8 +13,8 @@ import pytest
 from mediapipe.tasks.python import BaseOptions, vision
 
 from faceloom import config
+from faceloom._compat.steps.examine import FaceTools
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.steps.examine import FaceTools
 from faceloom.errors import UserError
 from faceloom.landmarks._wide_slopes import with_wide_slopes
 from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh

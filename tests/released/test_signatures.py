@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faceloom import _former_calls
+from faceloom._compat import calls as _former_calls
 from tests.released.signatures import parameters
 
 NOT_KEPT = {

@@ -12,11 +12,11 @@ import pytest
 from markdown_it import MarkdownIt
 from PIL import Image
 
-from faceloom.shards.card import update_card
+from faceloom.shards._format.card import update_card
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.schema import BASE_LAYER, encode_field
 from faceloom.shards.verify import verify
-from faceloom.shards.writer import write_layer
 from tests.archives import unpack
 from tests.shards.conftest import build_dataset, clip_key, sample_values
 

@@ -14,9 +14,9 @@ from faceloom.curation._stretches import STRETCHES
 from faceloom.curation.adding._columns.table import join_table
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
-from faceloom.shards._choosing import choose
-from faceloom.shards._selection import selection_of
-from faceloom.shards._traits import read_traits, traits_of
+from faceloom.shards._selecting.choosing import choose
+from faceloom.shards._selecting.selection import selection_of
+from faceloom.shards._selecting.traits import read_traits, traits_of
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import RELATIONS_NAME, relate
 from faceloom.shards.repack import repack
@@ -152,7 +152,7 @@ def test_the_hours_cover_every_category_better_than_any_of_twenty_random_choices
 def test_the_choice_depends_on_the_seed_but_not_on_the_order(skewed, tmp_path, monkeypatch, options):
     first = chosen(skewed, **options)
     root = write(tmp_path, LEDGER.take(np.random.default_rng(1).permutation(len(LEDGER))), 300)
-    monkeypatch.setattr("faceloom.shards._choosing._AT_ONCE", 7)
+    monkeypatch.setattr("faceloom.shards._selecting.choosing._AT_ONCE", 7)
     assert chosen(read_traits(root, DatasetRecord.load(root)), **options) == first
     assert chosen(skewed, **options, seed=1) != first
 

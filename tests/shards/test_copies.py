@@ -5,9 +5,9 @@ from collections.abc import Sequence
 import numpy as np
 import pytest
 
-from faceloom.shards import copies
-from faceloom.shards.copies import Link
-from faceloom.shards.signatures import LOST, Signature, Signatures
+from faceloom.shards._format.signatures import LOST, Signature, Signatures
+from faceloom.shards._matching import copies
+from faceloom.shards._matching.copies import Link
 from tests.shards.footage import clip, copy
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.errors import UserError
-from faceloom.shards.decord_reader import import_decord
+from faceloom.shards._reading.decord_reader import import_decord
 from faceloom.shards.video import decode_video
 from tests import videos
 

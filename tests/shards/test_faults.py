@@ -11,9 +11,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from faceloom.shards._reading.faults import FEW_SERVED, DamageLimit
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.faults import FEW_SERVED, DamageLimit
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.loader import Loader
 from faceloom.shards.plan import DatasetShape, Plan

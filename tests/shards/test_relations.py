@@ -9,10 +9,10 @@ import pytest
 
 from faceloom.curation.audit.sql import ask
 from faceloom.errors import UserError
+from faceloom.shards._format.signatures import Signature, write_signatures
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import relate
 from faceloom.shards.repack import hold_out, repack
-from faceloom.shards.signatures import Signature, write_signatures
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards.footage import clip, copy

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from faceloom.cli import main
 from faceloom.errors import UserError
-from faceloom.shards.captions import Caption, read_captions, write_captions
+from faceloom.shards._format.captions import Caption, read_captions, write_captions
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
@@ -205,7 +205,8 @@ def test_an_unfinished_dataset_is_refused(source: Path, tmp_path: Path) -> None:
 REPACK_AND_DIE = """
 import os, sys
 from pathlib import Path
-from faceloom.shards import repack, stored_layer
+from faceloom.shards._format import stored_layer
+from faceloom.shards import repack
 
 write, calls = stored_layer.write_layer, iter(range(int(sys.argv[3])))
 stored_layer.write_layer = lambda *arguments: os._exit(9) if next(calls, None) is None else write(*arguments)

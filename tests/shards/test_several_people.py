@@ -15,12 +15,12 @@ from faceloom.curation.audit.sql import ask
 from faceloom.curation.exports.plan import kept_clips
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.shards._format.signatures import read_signatures, write_signatures
+from faceloom.shards._removing.takedown import Request
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path
 from faceloom.shards.index import read_index
 from faceloom.shards.relations import relate
 from faceloom.shards.repack import repack
-from faceloom.shards.signatures import read_signatures, write_signatures
-from faceloom.shards.takedown import Request
 from faceloom.shards.verify import verify
 from faceloom.training.overlap import overlap_note
 from tests.curation.ledgers import decided, write_whole_dataset

@@ -11,9 +11,9 @@ import pytest
 
 from faceloom.cli import main
 from faceloom.errors import UserError
+from faceloom.shards._format.stats import stats
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
-from faceloom.shards.stats import stats
 from tests.shards.conftest import clip_key
 from tests.shards.layered import add_latents
 from tests.shards.test_verify import altered, flip

@@ -4,7 +4,7 @@ from typing import BinaryIO
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards.storage import (
+from faceloom.shards._format.storage import (
     file_names,
     is_temporary,
     make_folder,

@@ -18,16 +18,17 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.shards import removal, replacing, takedown
+from faceloom.shards._format import replacing
+from faceloom.shards._format.receipts import kept_out, read_receipts
+from faceloom.shards._reading.files import DatasetFiles
+from faceloom.shards._removing import removal, takedown
+from faceloom.shards._removing.takedown import Request, find, reserved, take_down
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
-from faceloom.shards.files import DatasetFiles
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.layers import LayerRecord
-from faceloom.shards.receipts import kept_out, read_receipts
 from faceloom.shards.relations import relate
 from faceloom.shards.repack import repack
-from faceloom.shards.takedown import Request, find, reserved, take_down
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.archives import unpack
@@ -219,7 +220,7 @@ def _dying(step: int, work: Callable[[], Any]) -> bool:
 
             return call
 
-        from faceloom.shards import record, stored_layer
+        from faceloom.shards._format import record, stored_layer
 
         writers = (removal, "write_atomic"), (record, "write_atomic"), (stored_layer, "write_table")
         try:

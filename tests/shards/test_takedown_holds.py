@@ -15,8 +15,8 @@ from faceloom.curation.preflight import PoolSizes
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
+from faceloom.shards._removing.takedown import Request, reserved
 from faceloom.shards.relations import relate
-from faceloom.shards.takedown import Request, reserved
 from faceloom.storage.location import location
 from tests.curation import test_additions as additions
 from tests.shards.test_takedown import clip_id, decision, files, make, take, texts

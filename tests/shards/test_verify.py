@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.shards import ustar
+from faceloom.shards._format import ustar
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.verify import Problem, verify
-from faceloom.shards.writer import write_layer
 from tests.shards.conftest import clip_key, encoded_sample, list_fragments, write_fragment
 
 # Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing.
@@ -326,7 +326,7 @@ def test_a_field_that_contradicts_the_schema_is_named(copy: Path, monkeypatch: p
     pose = values["pose.npy"].replace(b"'<f4'", b"'>f4'")
     # A faulty writer is the only way such a field can get into a shard with matching digests.
     monkeypatch.setattr(
-        "faceloom.shards.writer._check_sample", lambda fields, *_: {field.name: field.shape for field in fields}
+        "faceloom.shards._format.writer._check_sample", lambda fields, *_: {field.name: field.shape for field in fields}
     )
     layer = write_layer(copy, 1, BASE_LAYER, [(key, values | {"pose.npy": pose}), encoded_sample(clip_key(5))])
     shards = DatasetRecord.load(copy).shards

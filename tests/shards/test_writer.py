@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from torch.utils.data import DataLoader
 
 from faceloom.errors import UserError
-from faceloom.shards import ustar
+from faceloom.shards._format import ustar
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index, read_layer_file
 from faceloom.shards.layers import filled_tars
 from faceloom.shards.schema import BASE_LAYER, decode_field
-from faceloom.shards.writer import write_layer
 from tests.shards.conftest import build_dataset, clip_key, encoded_sample, sample_values
 
 KEYS = [clip_key(2), clip_key(0), clip_key(1)]

@@ -14,6 +14,7 @@ from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import (
@@ -29,7 +30,6 @@ from faceloom.shards.schema import (
     WIDTH,
     encode_field,
 )
-from faceloom.shards.writer import write_layer
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.encoding.ledger import write_fragment as write_outcomes

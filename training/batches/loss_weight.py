@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.motion_weight import Weights, face_region, motion_weight, valid_shares
+from faceloom.shards._reading.motion_weight import Weights, face_region, motion_weight, valid_shares
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.training.config import Layout, WeightConfig
 

@@ -8,7 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from faceloom.host._plural import counted
-from faceloom.shards.layer_ledger import summary_lines
+from faceloom.shards._deriving.layer_ledger import summary_lines
 from faceloom.shards.layers import layer_record_path
 from faceloom.shards.schema import LATENTS_LAYER, TOKENS_LAYER
 from faceloom.training.config import EncodeConfig

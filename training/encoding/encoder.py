@@ -9,17 +9,17 @@ import ray
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
 from faceloom.runtime.failures import Failure as Failure  # its former place
-from faceloom.shards.layer_work import (
+from faceloom.shards._deriving.layer_work import (
     BaseSample as BaseSample,
 )
-from faceloom.shards.layer_work import (
+from faceloom.shards._deriving.layer_work import (
     Encoded as Encoded,
 )
-from faceloom.shards.layer_work import (
+from faceloom.shards._deriving.layer_work import (
     failed,
     whole_video,
 )
-from faceloom.shards.layer_work import (
+from faceloom.shards._deriving.layer_work import (
     read_source as read_source,
 )
 from faceloom.shards.schema import encode_field

@@ -11,9 +11,9 @@ from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.backend import BackendName, backend_fingerprint
 from faceloom.runtime.workers import pool_size as size_of
 from faceloom.runtime.workers import refuse_unreserved_gpu
+from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, resumed
+from faceloom.shards._deriving.layer_plan import layer_files as layer_files  # its former place
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.layer_plan import LayerPlan, begun, finished_base, resumed
-from faceloom.shards.layer_plan import layer_files as layer_files  # its former place
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
 from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout

@@ -6,8 +6,8 @@ from functools import partial
 import ray
 
 from faceloom.runtime.engine import Engine
-from faceloom.shards.layer_run import AGAIN, LayerRunner
-from faceloom.shards.layer_work import BaseSample, Encoded
+from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
+from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 from faceloom.training.encoding.encoder import EncodeWorker
 from faceloom.training.encoding.plan import EncodePlan, pool_size
 

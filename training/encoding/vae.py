@@ -9,7 +9,7 @@ import numpy as np
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.device import Device, repeatable_inference, torch_device
-from faceloom.shards.local_copy import local_model
+from faceloom.shards._reading.local_copy import local_model
 from faceloom.training.config import CodecConfig
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE, bfloat16_bits, check_frames, check_latents
 from faceloom.weights import hub

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 
 from faceloom.config import values
 from faceloom.errors import UserError
-from faceloom.shards.local_copy import local_model
+from faceloom.shards._reading.local_copy import local_model
 from faceloom.training.config import SCRATCH, CodecConfig, ModelConfig
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import fetch_vae, load_vae, read_config

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from safetensors import SafetensorError, safe_open
 
 from faceloom.errors import UserError
-from faceloom.shards.local_copy import local_model
+from faceloom.shards._reading.local_copy import local_model
 from faceloom.weights import hub
 
 if TYPE_CHECKING:

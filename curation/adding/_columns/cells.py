@@ -9,7 +9,7 @@ from typing import Any
 
 from faceloom.inputs.cell_values import number, unguarded
 from faceloom.inputs.tables import Row, Table
-from faceloom.shards._measures import Kind
+from faceloom.shards._format.measures import Kind
 
 MANGLED = (
     "is not a clip id of 16 hex digits: a spreadsheet has turned it into a number; restore the ids from "

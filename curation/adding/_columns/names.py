@@ -5,8 +5,9 @@ import unicodedata
 from pathlib import Path
 
 from faceloom.curation.ledger import SCHEMA, read_fragments
-from faceloom.shards import captions, relations
-from faceloom.shards._measures import MEASURES_FOLDER, read_measures
+from faceloom.shards import relations
+from faceloom.shards._format import captions
+from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
 

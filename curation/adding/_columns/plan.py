@@ -11,14 +11,14 @@ from faceloom.curation.adding._columns.names import taken_names
 from faceloom.curation.adding.plan import _fitting
 from faceloom.curation.config import CurationConfig, own_measures, with_measures
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.measure._own import Own
+from faceloom.curation.measure._loading.own import Own
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.shards._measures import MEASURES_FOLDER, Bound, Column, MeasureRecord, find_measure, read_part
+from faceloom.shards._format.measures import MEASURES_FOLDER, Bound, Column, MeasureRecord, find_measure, read_part
+from faceloom.shards._format.receipts import COLUMNS, kept_out, refuse_put_back
+from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import COLUMNS, kept_out, refuse_put_back
-from faceloom.shards.storage import file_names
 
 _SETTINGS = ("measures", "run.face", "run.wait_s", "storage")
 """The settings of curation that apply."""

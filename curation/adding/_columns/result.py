@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.host._plural import counted
-from faceloom.shards._measures import MEASURES_FOLDER, Bound, MeasureRecord, read_values
-from faceloom.shards._where import identifier
+from faceloom.shards._format.measures import MEASURES_FOLDER, Bound, MeasureRecord, read_values
+from faceloom.shards._selecting.where import identifier
 
 _LISTED = 20
 

@@ -13,7 +13,7 @@ import ray
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.adding._columns.plan import MeasurePlan, plan_measure
 from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples, with_speakers
-from faceloom.curation.measure._own import Own, worker_device
+from faceloom.curation.measure._loading.own import Own, worker_device
 from faceloom.curation.workers import start_worker
 from faceloom.errors import UserError
 from faceloom.runtime._runner import Runner, unwritable
@@ -21,7 +21,7 @@ from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
-from faceloom.shards._measures import MeasureRecord, begin, measure_lease, write_part
+from faceloom.shards._format.measures import MeasureRecord, begin, measure_lease, write_part
 from faceloom.shards.index import DamageError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts

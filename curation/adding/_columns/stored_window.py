@@ -8,17 +8,17 @@ from typing import Any
 
 import numpy as np
 
+from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation._measured import measured_rows
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure._roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation.measure.view import SOUND_RATE, Window
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._deriving.layer_plan import _base_files, _samples, begun
+from faceloom.shards._deriving.layer_work import whole_video
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
-from faceloom.shards.layer_plan import _base_files, _samples, begun
-from faceloom.shards.layer_work import whole_video
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
 from faceloom.storage import transfers

@@ -13,7 +13,7 @@ from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.inputs.tables import NoHeader, Row, Table
 from faceloom.runtime._runner import unwritable
-from faceloom.shards._measures import (
+from faceloom.shards._format.measures import (
     MEASURES_FOLDER,
     Column,
     MeasureRecord,
@@ -23,8 +23,8 @@ from faceloom.shards._measures import (
     read_values,
     write_parts,
 )
+from faceloom.shards._format.receipts import COLUMNS, kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.receipts import COLUMNS, kept_out
 
 
 @dataclass(frozen=True)

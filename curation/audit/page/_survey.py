@@ -43,9 +43,9 @@ from faceloom.curation.rules.redecide import (
 )
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
-from faceloom.shards import receipts
-from faceloom.shards._running_composition import RunningComposition
-from faceloom.shards._scratch_sql import scratch_database
+from faceloom.shards._format import receipts
+from faceloom.shards._selecting.running_composition import RunningComposition
+from faceloom.shards._selecting.scratch_sql import scratch_database
 from faceloom.shards.dataset import DatasetRecord
 
 _DATASETS_SHOWN = 40

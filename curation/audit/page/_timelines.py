@@ -26,7 +26,7 @@ from faceloom.curation.audit.page.packing import pack_json
 from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
-from faceloom.shards._tracks import TAKEN_DOWN
+from faceloom.shards._format.tracks import TAKEN_DOWN
 from faceloom.shards.dataset import DatasetRecord
 
 MOST_SOURCES = 20_000

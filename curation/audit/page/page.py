@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import faceloom
+from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation._batches import PART
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page._gallery import kept_picture
@@ -23,13 +24,12 @@ from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._said import WORDS_COLUMN
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.page.html import assemble, is_page
+from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
-from faceloom.shards.storage import read_bytes, write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import refuse_foreign
 

@@ -10,10 +10,10 @@ import av
 import cv2
 import numpy as np
 
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
 from faceloom.curation.footage.video import FrameReader, in_span, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Face, landmarker_file

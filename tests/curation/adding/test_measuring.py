@@ -25,15 +25,15 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.status import status_of
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
-from faceloom.shards import layer_ledger
-from faceloom.shards._measures import begin, write_parts
+from faceloom.shards._deriving import layer_ledger
+from faceloom.shards._deriving.layer_work import Encoded
+from faceloom.shards._format.measures import begin, write_parts
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from faceloom.shards.layer_work import Encoded
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.repack import rewrite
 from faceloom.shards.schema import FRAMES, encode_field
 from faceloom.shards.verify import verify
-from faceloom.shards.writer import write_layer
 from tests.curation.datasets import blank_sample, record_of
 from tests.e2e.command import environment_with, kill_with_descendants, shared_cluster, tree, wait_until
 

@@ -20,10 +20,10 @@ from faceloom.curation.audit.what_if import what_if, what_if_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
-from faceloom.shards._composition import composition
-from faceloom.shards._measures import read_measures, read_values
-from faceloom.shards._scratch_sql import scratch_database
-from faceloom.shards._traits import read_traits
+from faceloom.shards._format.measures import read_measures, read_values
+from faceloom.shards._selecting.composition import composition
+from faceloom.shards._selecting.scratch_sql import scratch_database
+from faceloom.shards._selecting.traits import read_traits
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.large_ledgers import add_columns, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
@@ -39,7 +39,7 @@ def small(monkeypatch):
     monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 1)
     monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 150)
     monkeypatch.setattr("faceloom.curation._time.sources._SPOOLED_BYTES", 1)
-    monkeypatch.setattr("faceloom.shards._scratch_sql._ROWS", 7)
+    monkeypatch.setattr("faceloom.shards._selecting.scratch_sql._ROWS", 7)
     monkeypatch.setattr("faceloom.curation.audit.page.histograms._LEAST_HELD", 20)
     monkeypatch.setattr("faceloom.curation.audit.page._timelines.MOST_STRETCHES", 200)
     monkeypatch.setattr("faceloom.curation.audit.page._timelines._HELD_TABLES", 2)

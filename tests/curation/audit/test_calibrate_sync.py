@@ -3,12 +3,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from faceloom.curation._audio.lip_sync import LipSync
 from faceloom.curation.audit import calibrate_sync as module
 from faceloom.curation.audit.calibrate_sync import calibrate_sync
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.lip_sync import LipSync
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise

@@ -8,6 +8,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from faceloom._compat.steps.examine import FaceTools, Findings, Trace, examine
+from faceloom.curation._clock import StepClock
 from faceloom.curation.audit import rejected_sheet
 from faceloom.curation.audit.evidence import Evidence, evidence
 from faceloom.curation.audit.inspect import inspect
@@ -15,8 +17,6 @@ from faceloom.curation.audit.rejected_sheet import most_telling
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.examine import FaceTools, Findings, Trace, examine
 from faceloom.errors import UserError
 from tests import videos
 

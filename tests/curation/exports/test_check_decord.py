@@ -15,7 +15,7 @@ from faceloom.curation.exports import decord_trial
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.targets import TARGETS
-from faceloom.shards.decord_reader import import_decord
+from faceloom.shards._reading.decord_reader import import_decord
 from tests import videos
 
 FRAMES = [videos.numbered(number) for number in range(40)]

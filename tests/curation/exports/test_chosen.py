@@ -7,7 +7,7 @@ from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.outcomes import write_fragment
 from faceloom.curation.exports.plan import prepare
 from faceloom.errors import UserError
-from faceloom.shards._selection import selection_of
+from faceloom.shards._selecting.selection import selection_of
 from faceloom.shards.dataset import DatasetRecord
 from tests.curation.ledgers import write_whole_dataset
 from tests.shards.test_takedown import decision, take, texts

@@ -21,8 +21,8 @@ from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
+from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.schema import FRAMES
 from faceloom.storage.transfers import StorageConfig
 from tests import videos

@@ -9,12 +9,12 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.building._request import Request
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord

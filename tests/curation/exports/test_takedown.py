@@ -11,8 +11,8 @@ import pytest
 from faceloom.curation.exports.plan import follow_takedowns, prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.manifest.clips import Clip
+from faceloom.shards._format.receipts import read_receipts, write_receipt
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.receipts import read_receipts, write_receipt
 from tests.curation.exports.test_drivers import ledger
 from tests.curation.exports.test_exports import dataset_of, export
 from tests.shards.test_takedown import take, texts

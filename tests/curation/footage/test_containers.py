@@ -10,6 +10,7 @@ import av
 import numpy as np
 import pytest
 
+from faceloom.curation._analyse.sampling import sample
 from faceloom.curation.footage import video
 from faceloom.curation.footage.containers import MAX_PIXELS, open_footage, packets_of
 from faceloom.curation.footage.sample_video import read_sound
@@ -22,7 +23,6 @@ from faceloom.curation.footage.video import (
     probe,
 )
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.steps.sampling import sample
 from tests.videos import clicks, numbered, write
 
 FRAMES = [numbered(i) for i in range(30)]

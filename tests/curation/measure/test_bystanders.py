@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.bystanders import (
+from faceloom.curation._vision.bystanders import (
     Bystander,
     BystanderConfig,
     bystanders,
@@ -13,8 +13,8 @@ from faceloom.curation.measure.bystanders import (
     opposite_points,
     without,
 )
-from faceloom.curation.measure.character import Cast, find_cast
-from faceloom.curation.measure.faces import FaceFinder
+from faceloom.curation._vision.character import Cast, find_cast
+from faceloom.curation._vision.faces import FaceFinder
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.curation.measure.character import (
+from faceloom.curation._vision.character import (
     Cast,
     CharacterConfig,
     clear_frames,
@@ -14,7 +14,7 @@ from faceloom.curation.measure.character import (
     find_cast,
     tolerated,
 )
-from faceloom.curation.measure.spans import runs_of, stretches
+from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.landmarks.landmarker import Box, Face
 
 CONFIG = CharacterConfig()

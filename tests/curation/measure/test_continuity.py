@@ -5,8 +5,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.continuity import ContinuityConfig, at_breaks, leaps, view
-from faceloom.curation.measure.quality import picture_change
+from faceloom.curation._vision.continuity import ContinuityConfig, at_breaks, leaps, view
+from faceloom.curation._vision.quality import picture_change
 from faceloom.landmarks.record import LandmarkRecord
 
 CONFIG = ContinuityConfig()

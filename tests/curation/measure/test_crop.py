@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from PIL import Image
 from pydantic import ValidationError
 
-from faceloom.curation.measure.crop import (
+from faceloom.curation._framing.crop import (
     CropConfig,
     CropWindow,
     choose_window,

@@ -17,8 +17,8 @@ from transformers import (
     SiglipVisionModel,
 )
 
-from faceloom.curation.measure import face_tokens as identity
-from faceloom.curation.measure.face_tokens import FaceConfig, PatchTokens, SiglipTokens
+from faceloom.curation._features import face_tokens as identity
+from faceloom.curation._features.face_tokens import FaceConfig, PatchTokens, SiglipTokens
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks import topology

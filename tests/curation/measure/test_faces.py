@@ -8,9 +8,9 @@ import pytest
 from pydantic import ValidationError
 
 from faceloom.config import load
+from faceloom.curation._vision.character import CharacterConfig, contested, face_height_px, find_cast, tolerated
+from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.character import CharacterConfig, contested, face_height_px, find_cast, tolerated
-from faceloom.curation.measure.faces import CensusConfig, FaceFinder
 from faceloom.landmarks.landmarker import Box, Face, Region
 from tests.curation.conftest import Place
 

@@ -8,9 +8,9 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.curation.measure import flow
-from faceloom.curation.measure._pair_flow import pair_flows
-from faceloom.curation.measure.flow import FlowConfig, FlowEstimator
+from faceloom.curation._features import flow
+from faceloom.curation._features.flow import FlowConfig, FlowEstimator
+from faceloom.curation._features.pair_flow import pair_flows
 from faceloom.errors import UserError
 from tests import fetched
 

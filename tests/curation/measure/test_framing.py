@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.measure._framing import ExportConfig, Subject, as_sample, choose_frame
+from faceloom.curation._framing.export_crop import ExportConfig, Subject, as_sample, choose_frame
 from faceloom.landmarks.landmarker import Box
 
 SIZES = LANDSCAPE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.identity import IdentityCheckConfig, identity_shift_cm
+from faceloom.curation._vision.identity import IdentityCheckConfig, identity_shift_cm
 from faceloom.landmarks.record import LandmarkRecord
 
 LIMIT_CM = IdentityCheckConfig().max_shift_cm

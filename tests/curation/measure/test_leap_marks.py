@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.measure.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, leaping
-from faceloom.curation.measure.leap_marks import leap_marks, shots_differ
+from faceloom.curation._vision.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, leaping
+from faceloom.curation._vision.leap_marks import leap_marks, shots_differ
 
 DEFAULT = ContinuityConfig()
 CHOICES = {

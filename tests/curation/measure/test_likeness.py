@@ -6,11 +6,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.measure.likeness import face_hash, signature
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.likeness import face_hash, signature
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.shards.signatures import LOST, MIRRORED, TURNED, Signature
+from faceloom.shards._format.signatures import LOST, MIRRORED, TURNED, Signature
 from tests import fetched
 
 

@@ -6,8 +6,8 @@ import pytest
 from pydantic import ValidationError
 from scipy.spatial.transform import Rotation
 
+from faceloom.curation._vision.motion import MotionConfig, motion_score, motion_statistics
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.motion import MotionConfig, motion_score, motion_statistics
 from faceloom.curation.preflight import inside_noise
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 import torch
 
-from faceloom.curation.measure.faces import MTCNN_FILES, CensusConfig, FaceFinder
-from faceloom.curation.measure.mtcnn import Mtcnn, by_smaller
+from faceloom.curation._networks.mtcnn import Mtcnn, by_smaller
+from faceloom.curation._vision.faces import MTCNN_FILES, CensusConfig, FaceFinder
 from tests import fetched
 from tests.curation.conftest import Place
 

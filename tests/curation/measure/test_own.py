@@ -24,7 +24,7 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.measure._own import MeasureError, Ready
+from faceloom.curation.measure._loading.own import MeasureError, Ready
 from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept
@@ -208,7 +208,7 @@ SCRIPT = """
 import numpy as np
 from functools import partial
 from faceloom import Measure
-from faceloom.curation.measure._code import script_hash
+from faceloom.curation.measure._loading.code import script_hash
 SCALE, unrelated = 2, 0
 TABLE, POOL, PART = np.array([1.0]), np.mean, partial(max, 5)
 def helper(x): return x * SCALE + 7

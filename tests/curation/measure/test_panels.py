@@ -4,11 +4,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure._company import crop_apart, sample_crop
-from faceloom.curation.measure._framing import Subject
-from faceloom.curation.measure._panels import panel_of
-from faceloom.curation.measure.crop import CropConfig
-from faceloom.curation.measure.insets import InsetFinder
+from faceloom.curation._framing.crop import CropConfig
+from faceloom.curation._framing.export_crop import Subject
+from faceloom.curation._framing.neighbours import crop_apart, sample_crop
+from faceloom.curation._vision.insets import InsetFinder
+from faceloom.curation._vision.panels import panel_of
 from faceloom.landmarks.landmarker import Box
 
 WHOLE = (0, 0, 1280, 720)

@@ -6,11 +6,11 @@ import cv2
 import numpy as np
 import pytest
 
+from faceloom._compat.steps.examine import FaceTools
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.identity import least_similarity
+from faceloom.curation._vision.recognition import NETWORKS, Recogniser
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.measure.identity import least_similarity
-from faceloom.curation.measure.recognition import NETWORKS, Recogniser
-from faceloom.curation.steps.examine import FaceTools
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Face
 from tests.onnx_file import write_patch_means

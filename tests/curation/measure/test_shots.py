@@ -2,8 +2,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.quality import thumbnail
-from faceloom.curation.measure.shots import CutFinder, DissolveFinder, ShotConfig
+from faceloom.curation._vision.quality import thumbnail
+from faceloom.curation._vision.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def cuts(frames: np.ndarray) -> list[int]:

@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure.shrinking import shrunk
+from faceloom.curation._vision.shrinking import shrunk
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.measure._silhouettes import between, lasting, others_in
+from faceloom.curation._vision.silhouettes import between, lasting, others_in
 from faceloom.landmarks.landmarker import Box
 
 REGION = (100, 50, 1280, 720)

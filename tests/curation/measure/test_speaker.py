@@ -9,6 +9,7 @@ import pytest
 
 from faceloom.building._request import Request
 from faceloom.config import load
+from faceloom.curation._audio.roles import LISTENS, OVERLAPS, REVISION
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation._time.words import label
 from faceloom.curation.config import CurationConfig
@@ -16,8 +17,7 @@ from faceloom.curation.exports._words import Transcript, Word, prompt
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure._own import Own, Ready
-from faceloom.curation.measure._roles import LISTENS, OVERLAPS, REVISION
+from faceloom.curation.measure._loading.own import Own, Ready
 from faceloom.curation.measure._speaker import Speaker
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow

@@ -6,19 +6,19 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
+from faceloom.curation._audio.said import Transcript, Word
+from faceloom.curation._audio.speech import SpeechFinder
+from faceloom.curation._audio.transcribing import Recording, Tools
+from faceloom.curation._audio.whisper import Heard
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
-from faceloom.curation.measure._said import Transcript, Word
-from faceloom.curation.measure._transcribing import Recording, Tools
 from faceloom.curation.measure._transcript import Transcription
-from faceloom.curation.measure._whisper import Heard
-from faceloom.curation.measure.speech import SpeechFinder
 from faceloom.curation.workers import FaceWork
 from faceloom.errors import UserError
+from faceloom.shards._format.writer import write_layer
 from faceloom.shards.schema import encode_field
-from faceloom.shards.writer import write_layer
 from tests import fetched, videos
 from tests.curation.datasets import blank_sample, record_of
 

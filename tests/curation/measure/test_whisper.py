@@ -14,9 +14,9 @@ from tokenizers import Tokenizer, decoders, models, pre_tokenizers
 from transformers import WhisperConfig, WhisperFeatureExtractor, WhisperForConditionalGeneration
 
 from bench import transcripts as bench
-from faceloom.curation.measure._transcribing import Recording
+from faceloom.curation._audio.transcribing import Recording
+from faceloom.curation._audio.whisper import Whisper, _Decoding, align, looping
 from faceloom.curation.measure._transcript import Transcription
-from faceloom.curation.measure._whisper import Whisper, _Decoding, align, looping
 from faceloom.weights import hub
 
 SPECIAL = ("endoftext", "startoftranscript", "en", "zh", "transcribe", "nospeech", "notimestamps")

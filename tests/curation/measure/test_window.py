@@ -4,9 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from faceloom.curation.measure.character import CharacterConfig
-from faceloom.curation.measure.spans import stretches
-from faceloom.curation.measure.window import WindowConfig, candidate_windows, pad_to_window, top_windows
+from faceloom.curation._select.window import WindowConfig, candidate_windows, pad_to_window, top_windows
+from faceloom.curation._vision.character import CharacterConfig
+from faceloom.curation._vision.spans import stretches
 
 WINDOW, CHARACTER = WindowConfig(stride=24), CharacterConfig()
 ALL = np.ones(400, bool)

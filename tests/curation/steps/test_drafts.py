@@ -5,14 +5,14 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
+from faceloom.curation._analyse.sampling import sample
+from faceloom.curation._cut.drafts import Draft, draft_of
+from faceloom.curation._framing.crop import CropConfig, choose_window
+from faceloom.curation._select.candidates import Candidate
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.crop import CropConfig, choose_window
-from faceloom.curation.steps.candidates import Candidate
-from faceloom.curation.steps.drafts import Draft, draft_of
-from faceloom.curation.steps.sampling import sample
 from faceloom.landmarks.record import LandmarkRecord
 from tests.videos import clicks, first_click_s, numbered, write
 

@@ -11,18 +11,18 @@ import numpy as np
 import pytest
 
 from faceloom import config
+from faceloom._compat.steps.examine import FaceTools, Findings, examine, make_draft
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.drafts import shown_frames
+from faceloom.curation._framing.crop import CropConfig, choose_window
+from faceloom.curation._networks.text_networks import TextFinder
+from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.crop import CropConfig, choose_window
 from faceloom.curation.measure.text import TEXT_FILES
-from faceloom.curation.measure.text_networks import TextFinder
-from faceloom.curation.measure.window import pad_to_window
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.steps.clock import StepClock
-from faceloom.curation.steps.drafts import shown_frames
-from faceloom.curation.steps.examine import FaceTools, Findings, examine, make_draft
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk_motion import SmirkMotion

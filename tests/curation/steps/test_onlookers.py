@@ -5,10 +5,10 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
+from faceloom.curation._audio.roles import OVERLAPS, other_voice
+from faceloom.curation._audio.speech import SpeechFinder
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._roles import OVERLAPS, other_voice
-from faceloom.curation.measure.speech import SpeechFinder
 from faceloom.curation.workers import FaceWork
 from tests import videos
 from tests.curation.steps.test_survey import talking

@@ -9,12 +9,12 @@ import cv2
 import numpy as np
 import pytest
 
+from faceloom._compat.steps.sound import ClipSound, SoundTools
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._audio.lip_sync import Delay, LipSync
+from faceloom.curation._select.candidates import FollowedClip
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure.lip_sync import Delay, LipSync
 from faceloom.curation.measure.sound import SOUND_RATE
-from faceloom.curation.steps.candidates import FollowedClip
-from faceloom.curation.steps.sampling import Sampling
-from faceloom.curation.steps.sound import ClipSound, SoundTools
 from faceloom.landmarks.record import LandmarkRecord
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph

@@ -11,11 +11,11 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.building._request import Request
+from faceloom.curation._framing.export_crop import Subject, face_in
+from faceloom.curation._select.candidates import _crop
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._framing import Subject, face_in
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.steps.candidates import _crop
 from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.landmarker import Box
 from tests import fetched, videos

@@ -5,12 +5,12 @@ import cv2
 import numpy as np
 import pytest
 
+from faceloom.curation._analyse.track import Track, follow
+from faceloom.curation._select.window import WindowConfig, candidate_windows
+from faceloom.curation._vision.character import Cast, CharacterConfig, find_cast
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.spans import stretches
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.character import Cast, CharacterConfig, find_cast
-from faceloom.curation.measure.faces import FaceFinder
-from faceloom.curation.measure.spans import stretches
-from faceloom.curation.measure.window import WindowConfig, candidate_windows
-from faceloom.curation.steps.track import Track, follow
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Box, Face
 

@@ -18,8 +18,8 @@ from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
+from faceloom.shards._removing.takedown import Request, find, take_down
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.takedown import Request, find, take_down
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
 

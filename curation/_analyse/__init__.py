@@ -1,0 +1,1 @@
+"""The first stage: from a clip's frames to its shots, people and landmarks."""

@@ -1,0 +1,184 @@
+"""Follows the main character's face at the analysis rate: 478 landmarks, 52 blendshapes and a pose per frame."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+
+from faceloom.curation._vision.character import Cast
+from faceloom.curation._vision.continuity import VIEW_SHAPE, at_breaks, leaping, movements, view
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.leap_marks import leap_marks
+from faceloom.curation._vision.likeness import face_hash
+from faceloom.curation._vision.quality import _change_around, face_sharpness, picture_change, thumbnail
+from faceloom.curation._vision.recognition import Recogniser
+from faceloom.curation._vision.shots import CutFinder, DissolveFinder
+from faceloom.curation._vision.spans import runs_of
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.measure.occlusion import skin_colours, skin_points
+from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, pieces
+from faceloom.landmarks.landmarker import Box, Face, Region
+from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.shards._format.signatures import LOOKS_PER_S
+
+_RECOGNITIONS_S = 2.0  # eight per window
+
+TRACK_BYTES = 10_000
+"""About what a track takes per analysed frame."""
+
+
+@dataclass(frozen=True)
+class Track:
+    """One face over the T analysed frames of a clip.
+
+    ``record`` holds NaN where the face was not found. ``rigid[T, B, 3]`` are the points that no expression moves, in cm in
+    canonical space. The others can be computed again, because an hour of them would take 250 MB.
+    ``starts[T]`` is True where a frame does not continue the previous one: at a cut, at a leap of the face, in each frame of
+    a dissolve and in the frame after it. ``change[T]`` is how much the picture differs from the previous one (0 to 255,
+    infinite for the first). ``sharpness[T]`` is that of the face, and ``skin[T, P, 3]`` and ``forehead[T, Q, 3]`` are its
+    colours; all three are NaN without a face. ``embeddings`` say whose face it is: ``[D]`` for each frame that a recognition
+    network has seen. ``hashes`` are those of the face in each half second that shows it. ``leap_marks`` say under which other
+    limits shots would end elsewhere.
+    """
+
+    record: LandmarkRecord
+    rigid: np.ndarray
+    starts: np.ndarray
+    change: np.ndarray
+    sharpness: np.ndarray
+    skin: np.ndarray
+    forehead: np.ndarray
+    embeddings: Mapping[int, np.ndarray]
+    hashes: Mapping[int, int]
+    cuts: int
+    dissolves: int
+    leaps: int
+    leap_marks: list[float]
+    _face_change: np.ndarray | None = None
+    """Like ``change``, around the face alone; infinite without one."""
+
+
+def _reader_for(probed: Probe, frames: int, config: CurationConfig) -> FrameReader:
+    """A reader that may keep frames in what a track of so many ``frames`` leaves of ``run.face.kept_mib``."""
+    return FrameReader(probed, taken_mib=frames * TRACK_BYTES / 2**20, kept_mib=config.run.face.kept_mib)
+
+
+def follow(
+    frames: Iterable[np.ndarray],
+    times_s: np.ndarray,
+    fps: float,
+    cast: Cast,
+    finder: FaceFinder,
+    canonical: CanonicalFace,
+    size: tuple[int, int],
+    config: CurationConfig,
+    one_shot: bool = False,
+    recogniser: Recogniser | None = None,
+    panel: Region | None = None,
+) -> Track:
+    """Find the main face of the ``cast`` in every frame (uint8 RGB, shown at ``times_s[T]``, ``size`` = width, height).
+
+    In each frame, the search starts at the face's last position, or else where the census expects it. Results are not
+    smoothed, because at 12 fps a blink is one frame. ``one_shot`` says that the frames are known to be one shot, so there is
+    no search for cuts and dissolves. The ``recogniser`` sees the face twice a second. A ``panel`` of a split screen
+    has a camera of its own: poses refer to that, and changes of the picture are measured there.
+    """
+    width, height = size
+    x, y, w, h = panel or (0, 0, *size)
+    count = len(times_s)
+    points = np.full((count, POINTS, 3), np.nan, np.float32)
+    blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
+    starts = np.zeros(count, bool)
+    change, face_change = np.full((2, count), np.inf)
+    views = np.zeros((count, *VIEW_SHAPE), np.uint8)
+    sharpness = np.full(count, np.nan)
+    skin, forehead = skin_points(canonical)
+    colours = np.full(
+        (count, len(skin) + len(forehead), 3), np.nan, np.float16
+    )  # exact for pixels, and an hour is long
+    embeddings: dict[int, np.ndarray] = {}
+    hashes: dict[int, int] = {}
+    every = max(1, round(fps / _RECOGNITIONS_S))
+    cuts, dissolves = CutFinder(fps, config.shots), DissolveFinder(config.shots)
+    previous: Box | None = None
+    face: Face | None = None
+    grey: np.ndarray | None = None
+    last: np.ndarray | None = None
+    for i, frame in enumerate(frames):
+        small = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
+        before, grey = grey, cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32)
+        views[i] = view(grey)
+        if before is not None:
+            change[i] = picture_change(before, grey)
+        if last is not None and face is not None:
+            face_change[i] = _change_around(face.box, last, frame)
+        last = frame
+        if not one_shot:
+            cuts.add(small)
+            dissolves.add(grey)
+        face, kept = _search(frame, float(times_s[i]), previous, face if config.census.rest else None, cast, finder)
+        starts[i] = face is not None and previous is not None and not kept
+        if face is not None:
+            points[i], blendshapes[i] = face.points, face.blendshapes
+            previous = face.box
+            sharpness[i] = face_sharpness(frame, face.box)
+            colours[i] = skin_colours(frame, face, np.concatenate([skin, forehead]))
+            look = int((times_s[i] - times_s[0]) * LOOKS_PER_S)
+            if look not in hashes:
+                hashes[look] = face_hash(frame, face)
+            if recogniser is not None and i % every == 0:
+                embeddings[i] = recogniser.embed(frame, face)
+    pose = np.empty((count, 4, 4), np.float32)
+    rigid = np.empty((count, len(canonical.basis), 3), np.float32)
+    for piece in pieces(count):
+        seen = points[piece]
+        if panel is not None:
+            seen = ((seen * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
+        fitted = metric_landmarks(seen, w, h, canonical)
+        pose[piece], rigid[piece] = fitted.pose, fitted.points[:, canonical.basis]
+    found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
+    record = LandmarkRecord(points, blendshapes, pose, found, width, height)
+    cut = cuts.cuts()
+    starts[cut] = True
+    mixed = dissolves.frames() if not one_shot else np.zeros(count, bool)
+    starts |= mixed | np.concatenate([[False], mixed[:-1]])
+    moved = movements(record, rigid, np.arange(rigid.shape[1]))
+    leapt = at_breaks(leaping(moved, config.continuity), change, views, cut, config.continuity)
+    marks = leap_marks(moved, change, views, cut, starts, config.continuity)
+    starts |= leapt
+    return Track(
+        record,
+        rigid,
+        starts,
+        change,
+        sharpness,
+        colours[:, : len(skin)],
+        colours[:, len(skin) :],
+        embeddings,
+        hashes,
+        len(cut),
+        len(runs_of(mixed)),
+        int(leapt.sum()),
+        marks,
+        face_change,
+    )
+
+
+def _search(
+    frame: np.ndarray, time_s: float, previous: Box | None, before: Face | None, cast: Cast, finder: FaceFinder
+) -> tuple[Face | None, bool]:
+    """The face, and whether it continues the ``previous`` one. With the face ``before``, the detector may rest."""
+    known = cast.at(time_s)  # a census frame need not be searched again
+    if known is not None and not known.enlarged and (previous is None or known.box.continues(previous)):
+        return known, previous is not None
+    if previous is not None:
+        face = (before and finder._in_place(frame, before)) or finder.follow(frame, previous)
+        if face is not None:
+            return face, True
+    expected = cast.expected(time_s)
+    if expected is None:
+        return None, False
+    face = finder.follow(frame, expected)
+    return face, face is not None and previous is not None and face.box.continues(previous)

@@ -1,0 +1,1 @@
+"""What the audio holds: speech, voices, sync and words."""

@@ -1,0 +1,131 @@
+"""Transcribes audio of any length: only where there is speech, and only the pieces that are asked for, each once."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+import numpy as np
+
+from faceloom.curation._audio.pauses import Speech, fitted, uncovered
+from faceloom.curation._audio.said import Transcript, Word
+from faceloom.curation._audio.speech import SOUND_RATE, SpeechFinder
+from faceloom.curation._audio.whisper import Heard
+
+_MISSED_S = 1.0  # of speech without a word; less may be a filler or a laugh, which Whisper leaves out
+_MARGIN_S = 0.1
+_MOST_RETRIES = 2  # per piece
+
+
+@dataclass(frozen=True)
+class Tools:
+    """What a worker keeps loaded. ``language`` is None if it is to be detected."""
+
+    finder: SpeechFinder
+    whisper: Callable[[np.ndarray, str | None], Heard]
+    language: str | None = None
+
+
+@dataclass(frozen=True)
+class _Piece:
+    language: str
+    words: list[tuple[Word, float]]
+    """With their probabilities."""
+    missed: list[tuple[float, float]]
+
+
+class Recording:
+    """The audio from ``start_s`` to ``end_s``. All times are on that clock.
+
+    ``read(start_s, duration_s)`` gives a part of it in blocks float32 ``[1, n]`` at 16 kHz. What is said at a time does not
+    depend on what was asked before.
+    """
+
+    def __init__(
+        self, read: Callable[[float, float], Iterable[np.ndarray]], start_s: float, end_s: float, tools: Tools
+    ) -> None:
+        self._read, self._tools, self.start_s, self.end_s = read, tools, start_s, end_s
+        self._speech = Speech.of(read(start_s, end_s - start_s), tools.finder)
+        self._spans = self._speech.pieces()
+        self._pieces: dict[int, _Piece] = {}
+
+    @classmethod
+    def of(cls, audio: np.ndarray, start_s: float, tools: Tools) -> "Recording":
+        """Of ``audio``, float32 ``[N]`` at 16 kHz, which begins at ``start_s``."""
+
+        def read(at_s: float, duration_s: float) -> list[np.ndarray]:
+            first = round((at_s - start_s) * SOUND_RATE)
+            return [audio[None, first : first + round(duration_s * SOUND_RATE)]]
+
+        return cls(read, start_s, start_s + len(audio) / SOUND_RATE, tools)
+
+    @property
+    def runs(self) -> np.ndarray:
+        """Start and end of each run of speech between two pauses, ``[N, 2]``. This needs no Whisper."""
+        return self._speech.runs + self.start_s
+
+    def said(self, start_s: float, end_s: float) -> Transcript:
+        """The words that reach into this span, and the language of most of them."""
+        found = self._words(start_s, end_s)
+        spoken = Counter(language for _, _, language in found).most_common(1)
+        missed = [(a, b) for piece in self._among(start_s, end_s) for a, b in piece.missed if a < end_s and start_s < b]
+        words = tuple(word for word, _, _ in found)
+        return Transcript(spoken[0][0] if spoken else "", words, (start_s, end_s), missed=tuple(missed))
+
+    def confidence(self, start_s: float, end_s: float) -> float | None:
+        """The mean probability of the words that reach into this span; None if there are none."""
+        found = self._words(start_s, end_s)
+        return float(np.mean([probability for _, probability, _ in found])) if found else None
+
+    def _words(self, start_s: float, end_s: float) -> list[tuple[Word, float, str]]:
+        return [
+            (word, probability, piece.language)
+            for piece in self._among(start_s, end_s)
+            for word, probability in piece.words
+            if word.start_s < end_s and start_s <= word.end_s
+        ]
+
+    def _among(self, start_s: float, end_s: float) -> list[_Piece]:
+        spans = self._spans + self.start_s
+        numbers = np.flatnonzero((spans[:, 0] < end_s) & (start_s < spans[:, 1])).tolist()
+        for number in numbers:
+            if number not in self._pieces:
+                self._pieces[number] = self._transcribe(*self._spans[number].tolist())
+        return [self._pieces[number] for number in numbers]
+
+    def _transcribe(self, start_s: float, end_s: float) -> _Piece:
+        """Times are from the beginning of the recording here, and on its clock in the result."""
+        heard, words = self._hear(start_s, end_s, self._tools.language)
+        if heard.no_speech:
+            return _Piece(heard.language, [], [])
+        # Whisper sometimes skips a sentence, stops early or falls into a loop. It rarely does so again on that part alone.
+        for first_s, last_s in self._missed(start_s, end_s, words)[:_MOST_RETRIES] if words else ():
+            more = self._hear(max(start_s, first_s - _MARGIN_S), min(end_s, last_s + _MARGIN_S), heard.language)[1]
+            more = [(Word(w.text, *np.clip(w[1:], first_s, last_s).tolist()), sure) for w, sure in more]
+            words = sorted([*words, *more], key=lambda each: each[0].start_s + each[0].end_s)
+        zero = self.start_s
+        return _Piece(
+            heard.language,
+            [(Word(w.text, round(w.start_s + zero, 3), round(w.end_s + zero, 3)), sure) for w, sure in words],
+            [(a + zero, b + zero) for a, b in self._missed(start_s, end_s, words)],
+        )
+
+    def _hear(self, start_s: float, end_s: float, language: str | None) -> tuple[Heard, list[tuple[Word, float]]]:
+        blocks = list(self._read(self.start_s + start_s, end_s - start_s))
+        if not blocks:
+            return Heard(language or ""), []
+        heard = self._tools.whisper(np.concatenate(blocks, axis=1)[0], language)
+        spans = fitted(_spans(heard.words) + start_s, self._speech.within(start_s, end_s))
+        found = zip(heard.words, spans.tolist(), heard.probabilities, strict=True)
+        return heard, [(Word(word.text, *span), sure) for word, span, sure in found if not np.isnan(span[0])]
+
+    def _missed(self, start_s: float, end_s: float, words: list[tuple[Word, float]]) -> list[tuple[float, float]]:
+        """The speech between two words, wherever there is much of it; all speech, if there is no word."""
+        spans = _spans(word for word, _ in words)
+        parts = uncovered(self._speech.within(start_s, end_s), spans)
+        after = np.searchsorted(spans[:, 1], parts[:, 0], side="right")
+        groups = (parts[after == word] for word in np.unique(after))
+        return [(float(g[0, 0]), float(g[-1, 1])) for g in groups if not words or np.diff(g).sum() >= _MISSED_S]
+
+
+def _spans(words: Iterable[Word]) -> np.ndarray:
+    return np.array([(word.start_s, word.end_s) for word in words], float).reshape(-1, 2)

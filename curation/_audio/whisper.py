@@ -1,0 +1,219 @@
+"""Whisper on up to 30 s of speech: the language, the most likely words, and when each is spoken.
+
+The search is done here, not by transformers' ``generate``. That one gives times only with its slow attention, keeps the
+attention of all heads, and lets a loop run to the last token.
+"""
+
+import json
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from faceloom.curation._audio.said import Word
+from faceloom.curation._audio.speech import SOUND_RATE
+from faceloom.errors import UserError
+from faceloom.host.device import repeatable_inference, torch_device
+
+MODEL_KEY = "measures.transcript.model"
+FILES = ("config.json", "generation_config.json", "preprocessor_config.json", "tokenizer.json")
+"""What is read besides the weights."""
+
+_STEP_S = 0.02  # of the encoder's output
+_TOKENS_PER_S = 25  # more than any language needs; Indian scripts take several tokens per letter
+_LEAST_LOG_PROBABILITY, _NO_SPEECH = -1.0, 0.6  # Whisper's own thresholds
+_LOOP_TOKENS, _LOOP_TIMES = 24, 3
+_SMOOTHED = 7  # steps
+_WITHOUT_SPACES = frozenset({"zh", "yue", "ja", "th", "lo", "my", "km", "bo"})
+
+
+@dataclass(frozen=True)
+class Heard:
+    """The words of a piece of audio, on its own clock, and the probability that Whisper gives each.
+
+    There are none if Whisper is not sure enough. ``no_speech`` says that it takes the audio for something else than speech.
+    """
+
+    language: str
+    words: tuple[Word, ...] = ()
+    probabilities: tuple[float, ...] = ()
+    no_speech: bool = False
+
+
+class Whisper:
+    """The model in ``folder``. Raises :class:`UserError` if that is no whole Whisper model."""
+
+    def __init__(self, folder: Path, device: str) -> None:
+        import torch
+        from tokenizers import Tokenizer
+        from transformers import WhisperFeatureExtractor, WhisperForConditionalGeneration
+
+        torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
+        self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of the measure transcript")
+        model, report = WhisperForConditionalGeneration.from_pretrained(
+            folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
+        )
+        if absent := sorted(report["missing_keys"]):
+            raise UserError(f"{MODEL_KEY}: {folder} lacks {absent[0]}; give a whole Whisper model")
+        self._model: Any = torch.nn.Module.to(model, self._device)
+        self._features = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
+        self._tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
+        self._languages = languages(folder)
+        settings = json.loads((folder / "generation_config.json").read_bytes())
+        self._end = self._token("endoftext")
+        self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]
+        layers, heads = model.config.decoder_layers, model.config.decoder_attention_heads
+        upper_half = [(layer, head) for layer in range(layers // 2, layers) for head in range(heads)]
+        # A distilled model may still list the heads of its teacher.
+        listed = [(layer, head) for layer, head in settings.get("alignment_heads") or ()]
+        self._heads = listed if listed and all(layer < layers for layer, _ in listed) else upper_half
+
+    def __call__(self, audio: np.ndarray, language: str | None = None) -> Heard:
+        """What is said in ``audio``, float32 ``[N]`` at 16 kHz. Without ``language``, that is detected."""
+        seconds = len(audio) / SOUND_RATE
+        features = self._features(audio, sampling_rate=SOUND_RATE, return_tensors="pt").input_features
+        with repeatable_inference(), ExitStack() as hooks:
+            decoding = _Decoding(self._model, features.to(self._device), self._heads, hooks)
+            first = decoding.next([self._token("startoftranscript")])
+            no_speech = math.exp(_log_softmax(first)[self._token("notimestamps") - 1]) > _NO_SPEECH
+            task = []
+            if self._languages:
+                language = language or max(self._languages, key=lambda code: first[self._languages[code]])
+                task = [self._languages[language], self._token("transcribe")]
+            language = language or "en"
+            tokens, scores = self._search(decoding, [*task, self._token("notimestamps")], seconds)
+            if not tokens or np.mean(scores) < _LEAST_LOG_PROBABILITY:
+                return Heard(language, no_speech=no_speech)
+            attention = decoding.attention(len(scores), max(1, int(seconds / _STEP_S)))
+        starts_s = align(attention) * _STEP_S
+        words, probabilities = [], []
+        for text, start, spoken in self._words(tokens, language):
+            words.append(Word(text, float(starts_s[start]), float(starts_s[spoken])))
+            probabilities.append(math.exp(np.mean(scores[start:spoken])))
+        return Heard(language, tuple(words), tuple(probabilities))
+
+    def _token(self, name: str) -> int:
+        if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
+            raise UserError(f"{MODEL_KEY}: its tokenizer.json lacks <|{name}|>; give a whole Whisper model")
+        return int(token)
+
+    def _search(self, decoding: "_Decoding", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
+        """The most likely token at each step, and the log-probabilities of these and of the one that follows them."""
+        most = min(self._model.config.max_target_positions - len(given) - 2, round(_TOKENS_PER_S * (seconds + 1)))
+        tokens: list[int] = []
+        scores: list[float] = []
+        while True:
+            logits = decoding.next(tokens[-1:] or given)[: self._end + 1]
+            logits[self._suppressed] = -np.inf
+            best = int(logits.argmax())
+            scores.append(float(_log_softmax(logits)[best]))
+            if best == self._end or len(tokens) == most:
+                return tokens, scores
+            tokens.append(best)
+            if repeats := looping(tokens):
+                return tokens[:-repeats], scores[: len(tokens) - repeats + 1]
+
+    def _words(self, tokens: Sequence[int], language: str) -> Iterator[tuple[str, int, int]]:
+        """Each word with its punctuation, its first token, and the token after its last letter."""
+        text, start, spoken, done = "", 0, 0, 0
+        for stop in range(1, len(tokens) + 1):
+            piece = self._tokenizer.decode(tokens[done:stop])
+            if piece.endswith("\ufffd") and stop < len(tokens):  # the first bytes of a character
+                continue
+            piece = piece.replace("\ufffd", "")
+            letters = any(map(str.isalnum, piece))
+            apart = language in _WITHOUT_SPACES and letters and not (text[-1:] + piece[:1]).isascii()
+            if spoken > start and (piece[:1].isspace() or apart):
+                yield text, start, spoken
+                text, start = "", done
+            text, done, spoken = text + piece, stop, stop if letters else spoken
+        if spoken > start:
+            yield text, start, spoken
+
+
+class _Decoding:
+    """The decoder at work on one piece of audio. It records what the ``heads`` (layer, head) need for their attention."""
+
+    def __init__(self, model: Any, features: Any, heads: Sequence[tuple[int, int]], hooks: ExitStack) -> None:
+        self._model, self._heads, self._cache = model, heads, None
+        self._encoded = model.model.encoder(features).last_hidden_state
+        self._queries: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
+        self._keys: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
+        for layer in self._queries:
+            attention = model.model.decoder.layers[layer].encoder_attn
+            for module, seen in ((attention.q_proj, self._queries[layer]), (attention.k_proj, self._keys[layer])):
+                hooks.enter_context(module.register_forward_hook(lambda _m, _x, y, seen=seen: seen.append(y[0])))
+
+    def next(self, tokens: Sequence[int]) -> np.ndarray:
+        """The logits of the token that follows all earlier ones and these."""
+        import torch
+
+        given = torch.tensor([tokens], device=self._encoded.device)
+        found = self._model.model.decoder(
+            input_ids=given, encoder_hidden_states=self._encoded, past_key_values=self._cache, use_cache=True
+        )
+        self._cache = found.past_key_values
+        return np.asarray(self._model.proj_out(found.last_hidden_state[0, -1]).cpu().numpy())
+
+    def attention(self, tokens: int, steps: int) -> np.ndarray:
+        """Where each head listened while the first ``tokens`` of the text were chosen: ``[heads, tokens, steps]``."""
+        import torch
+
+        found = []
+        width = self._model.config.d_model // self._model.config.decoder_attention_heads
+        for layer, head in self._heads:
+            own = slice(head * width, (head + 1) * width)
+            queries = torch.stack([each[-1, own] for each in self._queries[layer][1 : tokens + 1]])  # 0: the language
+            found.append((queries @ self._keys[layer][0][:steps, own].T / math.sqrt(width)).softmax(-1))
+        return np.asarray(torch.stack(found).cpu().numpy())
+
+
+def languages(folder: Path) -> dict[str, int]:
+    """The token of each language that the model knows, by its code; none if it knows only English."""
+    settings = json.loads((folder / "generation_config.json").read_bytes())
+    listed = settings.get("lang_to_id") if settings.get("is_multilingual", True) else None
+    return {name.strip("<|>"): token for name, token in sorted((listed or {}).items())}
+
+
+def looping(tokens: Sequence[int]) -> int:
+    """How many of the last ``tokens`` only repeat a phrase, if they do so more often than people do; else 0."""
+    for length in range(1, len(tokens) // _LOOP_TIMES + 1):
+        times = max(_LOOP_TIMES, math.ceil(_LOOP_TOKENS / length))
+        if list(tokens[-length * times :]) == list(tokens[-length:]) * times:
+            return length * (times - 1)
+    return 0
+
+
+def align(attention: np.ndarray) -> np.ndarray:
+    """The step at which each token begins, int ``[tokens]``, from ``attention[heads, tokens, steps]``.
+
+    This is the method of Whisper's authors: dynamic time warping through the standardised and smoothed attention.
+    """
+    gain = np.zeros(attention.shape[1:])
+    for head in attention:
+        padded = np.pad((head - head.mean(0)) / (head.std(0) + 1e-12), ((0, 0), (_SMOOTHED // 2,) * 2), mode="edge")
+        gain += np.median(np.lib.stride_tricks.sliding_window_view(padded, _SMOOTHED, axis=1), axis=2)
+    # A path comes into a token's row from above or diagonally, and then runs along it. ``entered`` says where, for each end.
+    steps = np.arange(attention.shape[2])
+    best, entered, diagonal = np.cumsum(gain[0]), [], []
+    for row in gain[1:]:
+        before, run = np.concatenate([[-np.inf], best[:-1]]), np.cumsum(row)
+        coming = np.maximum(best, before) - (run - row)
+        peak = np.maximum.accumulate(coming)
+        entered.append(np.maximum.accumulate(np.where(coming == peak, steps, 0)))
+        diagonal.append(before > best)
+        best = peak + run
+    starts, at = np.zeros(len(gain), int), steps[-1]
+    for token in range(len(gain) - 1, 0, -1):
+        starts[token] = at = entered[token - 1][at]
+        at -= diagonal[token - 1][at]
+    return starts
+
+
+def _log_softmax(logits: np.ndarray) -> np.ndarray:
+    shifted = logits - logits.max()
+    return np.asarray(shifted - np.log(np.exp(shifted).sum()))

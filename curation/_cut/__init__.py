@@ -1,0 +1,1 @@
+"""The third stage: from a window to the fields of its sample."""

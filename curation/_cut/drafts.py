@@ -1,0 +1,178 @@
+"""Makes the draft of a window that passed: encodes its frames and landmarks, and records where they came from."""
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+import av
+import numpy as np
+
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._framing.crop import CropWindow, render_window
+from faceloom.curation._framing.export_crop import as_sample
+from faceloom.curation._select.candidates import Candidate
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage._mixing import SILENCE, peak
+from faceloom.curation.footage.sample_video import encode_sample, read_sound
+from faceloom.curation.footage.video import Probe
+from faceloom.curation.manifest.clips import Clip
+from faceloom.landmarks.record import LandmarkRecord, quantise
+from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, encode_field
+
+if TYPE_CHECKING:
+    from faceloom.landmarks.smirk_encoder import SmirkEncoder
+
+# The smallest delay between lips and sound that is taken out, and how well they must go together. In 76 windows of 4 s of
+# people who talk, no sound was moved that was in time.
+_LEAST_FIXED_MS = 80
+_SURE_GAIN = 0.3  # SyncNet's delays all have more
+
+
+@dataclass(frozen=True)
+class Draft:
+    """A window that passed every rule: the fields encoded so far, and the provenance that becomes ``meta.json``."""
+
+    fields: dict[str, bytes]
+    meta: dict[str, Any]
+
+
+def shown_frames(
+    source: Iterable[np.ndarray],
+    record: LandmarkRecord,
+    at: np.ndarray,
+    crop: CropWindow,
+    smirk: "SmirkEncoder | None",
+    quick: bool = False,
+) -> tuple[np.ndarray, LandmarkRecord]:
+    """The frames of the sample, and its record with SMIRK's part, from a single pass over the ``source`` frames.
+
+    ``record`` is that of the window. ``at`` says which frames of the window ``source`` shows: all, then the last one again as
+    padding. SMIRK does not see the padding. ``quick`` is the setting ``sample_video.quick``.
+    """
+    rendered: list[np.ndarray] = []
+
+    def rendering() -> Iterator[np.ndarray]:
+        for frame in source:
+            rendered.append(render_window(frame, crop, quick))
+            yield frame
+
+    frames = rendering()
+    if smirk is not None:
+        motion = smirk.encode(islice(frames, len(record)), record.points, record.found)
+        record = replace(record, smirk=motion)
+    deque(frames, maxlen=0)
+    return np.stack(rendered), record.frames(at)
+
+
+def draft_of(
+    clip: Clip,
+    probed: Probe,
+    sampling: Sampling,
+    best: Candidate,
+    shown: np.ndarray,
+    frames: np.ndarray,
+    record: LandmarkRecord,
+    config: CurationConfig,
+) -> Draft:
+    """The draft of ``clip``, which is the window ``best``.
+
+    ``frames[49]`` and ``record`` are what it shows, and ``shown[49]`` says which sampled frames these are.
+    """
+    n_valid = best.stop - best.start
+    moved_ms = _late_ms(best, config)
+    audio = "none"
+    sound = None
+    if probed.has_audio:
+        try:
+            start_s = float(sampling.times_s[best.start]) - moved_ms / 1000
+            duration_s = n_valid / sampling.fps
+            sound = read_sound(probed.path, start_s, duration_s, probed.joined)
+            if sound is not None and peak(sound) <= SILENCE:
+                sound = None
+            audio = "none" if sound is None else "kept"
+        except (av.FFmpegError, ValueError):  # ValueError: a layout that PyAV does not know
+            audio = "unreadable"
+    crop = _sample_crop(best)
+    fields = {
+        "video.mp4": encode_sample(frames, sampling.fps, sound, config.sample_video),
+        "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),
+        "blendshapes.npy": encode_field("blendshapes.npy", record.blendshapes.astype(np.float16)),
+        "pose.npy": encode_field("pose.npy", record.pose),
+    }
+    if record.smirk is not None:
+        motion = {
+            "smirk.npy": record.smirk.parameters,
+            "smirk_shape.npy": record.smirk.shape,
+            "smirk_crop.npy": record.smirk.crop,
+        }
+        fields |= {name: encode_field(name, values) for name, values in motion.items()}
+    meta = {
+        "clip_id": clip.clip_id,
+        "dataset": clip.dataset,
+        "source_key": clip.source_key,
+        "person_id": clip.person_id,
+        "licence": clip.licence,
+        "fps": sampling.fps,
+        "n_valid": n_valid,
+        "source_wh": [probed.width, probed.height],
+        "pts_s": [round(float(t), 6) for t in sampling.times_s[shown]],
+        "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
+        "valid_x0x1": list(crop.valid_x0x1),
+        "crop_mode": crop.mode,
+        "found": record.found.tolist(),
+        "landmark_backend": config.landmarks.backend,
+        "audio": audio,
+    }
+    if moved_ms and audio == "kept":
+        meta["audio_moved_ms"] = round(moved_ms)
+    if best.longer is not None:
+        longer = _sample_crop(best.longer)
+        meta["longer"] = {
+            "pts_s": [round(float(sampling.times_s[at]), 6) for at in (best.longer.start, best.longer.stop - 1)],
+            "crop_xywh": [longer.x, longer.y, longer.w, longer.h],
+            "valid_x0x1": list(longer.valid_x0x1),
+        }
+        if reason := other_voice(best.longer.statistics):
+            meta["longer"]["other_voice"] = reason
+    if config.export.sizes:
+        meta["framed"] = _framed(best.crop)
+        if best.longer is not None:
+            meta["longer"]["framed"] = _framed(best.longer.crop)
+    if others := (best.longer or best).others:
+        meta["others_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in others]
+    if clip.may_show is not None:
+        meta["may_show"] = clip.may_show
+    if probed.hdr is not None:
+        meta["source_transfer"] = probed.hdr
+    if probed.joined:
+        meta["source_joined"] = True
+    return Draft(fields, meta)
+
+
+def _sample_part(window: Candidate) -> Candidate:
+    """The frames of ``window`` that its sample shows. If these are not all, the whole window becomes its ``longer``."""
+    if window.stop - window.start <= FRAMES:
+        return window
+    record = window.record.frames(slice(0, FRAMES))
+    return replace(window, stop=window.start + FRAMES, record=record, longer=window.longer or window)
+
+
+def _sample_crop(window: Candidate) -> CropWindow:
+    """The crop of a window's sample, which shows nothing that the rules have not judged."""
+    if window.crop.size == (WIDTH, HEIGHT):
+        return window.crop
+    return as_sample(window.crop, float(np.nanmedian(window.record.points[..., 0])) * window.record.width)
+
+
+def _framed(crop: CropWindow) -> dict[str, list[int]]:
+    return {"crop_xywh": [crop.x, crop.y, crop.w, crop.h], "size": list(crop.size)}
+
+
+def _late_ms(window: Candidate, config: CurationConfig) -> float:
+    """How much later the sound of ``window`` must come to be in time with the lips; 0 if it stays as it is."""
+    offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
+    sure = gain >= _SURE_GAIN and abs(offset_ms) >= _LEAST_FIXED_MS
+    return offset_ms if config.sound.fix_sync and sure else 0.0

@@ -1,0 +1,132 @@
+"""The work of the flow pool: optical flow, the aligned face, its tokens and the reference frame of a draft.
+
+Everything here is computed from the *decoded* video of the sample, so that all fields of a sample describe the same pixels,
+and so that flow and tokens can be computed later from the stored sample, with the same result.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import cv2
+import numpy as np
+
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.drafts import Draft
+from faceloom.curation._features.face_tokens import FaceEncoder, align_face, choose_frame, face_encoder
+from faceloom.curation._features.flow import FlowEstimator, clip_flow
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.model_files import flow_weights
+from faceloom.landmarks.angles import head_pose_deg
+from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards.schema import HEIGHT, WIDTH, decode_field, encode_field
+from faceloom.shards.video import _decode_some, decode_video
+from faceloom.weights.models import model_path
+from faceloom.weights.node_models import bring_to_node
+
+_JPEG_QUALITY = 95
+
+
+@dataclass(frozen=True)
+class FlowTools:
+    """The models that a flow worker keeps loaded between clips."""
+
+    estimator: FlowEstimator | None
+    encoder: FaceEncoder | None
+
+    @classmethod
+    def load(cls, config: CurationConfig, planned: str | None = None) -> "FlowTools":
+        """Load RAFT and the face encoder.
+
+        Raises :class:`faceloom.errors.UserError` if weights are missing, or if the encoder's fingerprint is not ``planned``.
+        """
+        estimator = None
+        if config.flow.model != "none":
+            estimator = FlowEstimator(config.flow, model_path(config.flow.model, "flow.model"))
+        return cls(estimator, face_encoder(config.face, planned=planned))
+
+    @classmethod
+    def for_worker(cls, config: CurationConfig, planned: str | None) -> "FlowTools":
+        """Like :meth:`load`, but first set the threads of this process and fetch the weights that its node lacks."""
+        cv2.setNumThreads(1)
+        if config.flow.model != "none" or config.face.encoder == "siglip":
+            import torch
+
+            # A network's last bits depend on the number of threads, so the config sets it, not the machine.
+            torch.set_num_threads(config.flow.threads)
+        bring_to_node(flow_weights(config))
+        return cls.load(config, planned)
+
+
+def finish(
+    draft: Draft, tools: FlowTools, config: CurationConfig, statistics: dict[str, float], clock: StepClock
+) -> dict[str, bytes]:
+    """The encoded fields of the finished sample. Adds the statistics of its flow to ``statistics``."""
+    meta = {**draft.meta, "flow": None}
+    fields = dict(draft.fields)
+    clip_id, n_valid = meta["clip_id"], meta["n_valid"]
+
+    frames: np.ndarray | Mapping[int, np.ndarray] | None = None
+    with clock.step("flow"):
+        if tools.estimator is not None:
+            frames = decode_video(fields["video.mp4"])
+            flow, meta["flow"], measured = sample_flow(frames, meta, tools.estimator)
+            fields |= flow
+            statistics |= measured
+
+    with clock.step("identity"):
+        yaw = head_pose_deg(decode_field("pose.npy", fields["pose.npy"]))[:n_valid, 0]
+        found = np.array(meta["found"])[:n_valid]
+        meta["face_frame"] = choose_frame(clip_id, "face", found, yaw)
+        meta["reference_frame"] = choose_frame(clip_id, "reference", found, yaw)
+        if frames is None:
+            frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
+        face = sample_face(frames, meta, decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))
+        if tools.encoder is not None:
+            fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
+
+    meta |= {"face_encoder": config.face.encoder, "statistics": as_stored(statistics)}
+    return fields | {
+        "face.jpg": _jpeg(face),
+        "reference.jpg": _jpeg(frames[meta["reference_frame"]]),
+        "meta.json": encode_field("meta.json", meta),
+    }
+
+
+def sample_flow(
+    frames: np.ndarray, meta: Mapping[str, Any], estimator: FlowEstimator
+) -> tuple[dict[str, bytes], dict[str, Any], dict[str, float]]:
+    """The flow of ``frames`` uint8 [49, 480, 720, 3]: its encoded fields, its entry in ``meta.json`` and its statistics."""
+    n_valid, config = meta["n_valid"], estimator.config
+    result = clip_flow(frames, tuple(meta["valid_x0x1"]), n_valid, estimator)
+    fields = {
+        "flow.npy": encode_field("flow.npy", result.flow),
+        "flow_pairs.npy": encode_field("flow_pairs.npy", result.pairs),
+    }
+    entry = {
+        "model": config.model,
+        "scale": config.scale,
+        "iterations": config.iterations,
+        **({} if config.every == 1 else {"every": config.every}),
+        "p995": result.p995,
+        **({} if estimator.dtype == "fp32" else {"dtype": estimator.dtype}),
+    }
+    return fields, entry, {"flow_mean_px": float(result.pairs[: n_valid - 1, 0].mean()), "flow_p995_px": result.p995}
+
+
+def sample_face(
+    frames: np.ndarray | Mapping[int, np.ndarray], meta: Mapping[str, Any], landmarks: np.ndarray
+) -> np.ndarray:
+    """The aligned face uint8 [512, 512, 3] RGB in the sample's ``face_frame``. ``landmarks`` are uint16 [49, 478, 3]."""
+    points_px = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
+    return align_face(frames[meta["face_frame"]], points_px[meta["face_frame"]])
+
+
+def as_stored(statistics: Mapping[str, float]) -> dict[str, float]:
+    """Statistics as ``meta.json`` has them."""
+    return {name: round(value, 6) for name, value in sorted(statistics.items())}
+
+
+def _jpeg(image: np.ndarray) -> bytes:
+    encoded = cv2.imencode(".jpg", image[..., ::-1], [cv2.IMWRITE_JPEG_QUALITY, _JPEG_QUALITY])[1]
+    return bytes(encoded)

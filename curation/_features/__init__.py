@@ -1,0 +1,1 @@
+"""What is computed from a sample's video: optical flow and face tokens."""

@@ -1,0 +1,1 @@
+"""Where to crop: for a sample, for an exported clip, and beside other people."""

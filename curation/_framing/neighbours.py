@@ -1,0 +1,102 @@
+"""The other people in a shot, and a crop that leaves them out."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from faceloom.curation._framing.crop import CropConfig, CropWindow, choose_window, head_boxes
+from faceloom.curation._framing.export_crop import Subject, _extent, free_regions
+from faceloom.curation._vision.spans import _around
+from faceloom.landmarks.landmarker import Box, Face
+
+_FAR = 1e6  # px
+
+
+@dataclass(frozen=True)
+class Neighbour:
+    """Another face, in each census frame that shows it. One that is not ``large`` may be in a crop if there is no other."""
+
+    faces: Mapping[int, Face]
+    large: bool
+
+    def head(self, looks_s: np.ndarray, start_s: float, stop_s: float) -> Box | None:
+        """Where the head may be between two times, in source px; None if it is gone. ``looks_s`` are the census times."""
+        looks = np.array(sorted(self.faces))
+        # A face that enters or leaves is missed at first.
+        if stop_s < looks_s[max(looks[0] - 2, 0)] or looks_s[min(looks[-1] + 2, len(looks_s) - 1)] < start_s:
+            return None
+        near = looks[_around(looks_s[looks], start_s, stop_s)]
+        heads = head_boxes(corners([self.faces[int(look)].box for look in near]))
+        return Box(*heads[:, :2].min(axis=0).tolist(), *heads[:, 2:].max(axis=0).tolist())
+
+
+def corners(boxes: Sequence[Box]) -> np.ndarray:
+    """x0, y0, x1 and y1 of each box: ``[N, 4]``."""
+    return np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]).reshape(-1, 4)
+
+
+def crop_apart(
+    subject: Subject,
+    large: Sequence[Box],
+    small: Sequence[Box],
+    choose: Callable[[Subject], CropWindow],
+    limits: CropConfig,
+    bodies: Sequence[Box] = (),
+) -> CropWindow:
+    """What ``choose`` makes of ``subject`` without the ``large`` heads of others.
+
+    If that costs no bars, no part of the head and not too much enlargement, the crop also does these, in this order: it stays
+    on its own side of the middle between two people, which keeps shoulders out, and leaves out each of the ``bodies``, and
+    the ``small`` heads. A body that has none of the ``large`` heads is worth bars, if more than a face's area of it shows.
+    """
+    avoid = [*subject.avoid, *large]
+    best = plain = choose(replace(subject, avoid=avoid))
+    face = _extent(subject.boxes, subject.content)
+    head = _extent(head_boxes(subject.boxes), subject.content)
+    halves = [_beyond_middle(face, other) for other in large]
+    wishes = [(halves, False), *(([body], not any(body.holds(other.centre) for other in large)) for body in bodies)]
+    for wished, faceless in (*wishes, (small, False)):
+        if any(map(best.part_inside, wished)):
+            crop = choose(replace(subject, avoid=[*avoid, *wished]))
+            worth_bars = faceless and covered(best, wished) * best.w * best.h >= subject.face_px**2
+            if (
+                crop.pad_share > max(best.pad_share, limits.max_pad_share * worth_bars)
+                or crop.part_inside(head) < plain.part_inside(head) - 0.02
+                or crop.upscale > limits.max_upscale
+                or any(map(crop.part_inside, [*avoid, *wished]))
+            ):
+                continue
+            best = crop
+        avoid += wished
+    return best
+
+
+def covered(crop: CropWindow, bodies: Sequence[Box]) -> float:
+    """The share of ``crop`` that the boxes ``bodies`` cover."""
+    return min(1.0, sum(crop.part_inside(body) * body.area for body in bodies) / (crop.w * crop.h))
+
+
+def sample_crop(subject: Subject, clip_id: str, config: CropConfig, min_face_share: float) -> CropWindow:
+    """The 3:2 crop with the fewest bars that avoids what it should, and of which the face fills ``min_face_share``."""
+    tallest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
+    regions = free_regions(subject.content, subject.avoid, _extent(subject.boxes, subject.content))
+    crops = [
+        choose_window(subject.boxes, subject.face_px, region, clip_id, config, tallest)
+        for region in [*regions, subject.content]
+    ]
+
+    def faults(crop: CropWindow) -> tuple[bool, bool, float, int]:
+        refused = crop.upscale > config.max_upscale or crop.pad_share > config.max_pad_share
+        return refused, any(map(crop.part_inside, subject.avoid)), crop.pad_share, -crop.h
+
+    return min(crops, key=faults)
+
+
+def _beyond_middle(own: Box, other: Box) -> Box:
+    """The half of the plane, beside or above or below ``own``, that is nearer to ``other``."""
+    (x, y), (other_x, other_y) = own.centre, other.centre
+    middle_x, middle_y = (x + other_x) / 2, (y + other_y) / 2
+    if abs(other_x - x) >= abs(other_y - y):
+        return Box(middle_x, -_FAR, _FAR, _FAR) if other_x > x else Box(-_FAR, -_FAR, middle_x, _FAR)
+    return Box(-_FAR, middle_y, _FAR, _FAR) if other_y > y else Box(-_FAR, -_FAR, _FAR, middle_y)

@@ -1,0 +1,1 @@
+"""What a face worker does with a clip: analyse, select, cut."""

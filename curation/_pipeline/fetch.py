@@ -1,0 +1,140 @@
+"""The file of a clip on this machine: the file itself or, if it lies behind a URL, a copy that is kept while it is needed."""
+
+import hashlib
+import os
+import re
+import secrets
+from pathlib import Path, PurePosixPath
+
+import ray
+
+from faceloom.curation._clock import StepClock
+from faceloom.curation.footage.video import NotAFileError, Probe, VideoError, probe
+from faceloom.curation.manifest.clips import Clip
+from faceloom.runtime.failures import machine_is_at_fault
+from faceloom.storage._shared_copies import shared_copy
+from faceloom.storage.location import is_remote, location
+from faceloom.storage.storage_errors import scrubbed
+from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
+
+_SUFFIX = re.compile(r"\.[A-Za-z0-9]{1,8}")
+
+
+class FetchError(Exception):
+    """The storage did not deliver a source. The source itself may be fine."""
+
+
+class TooLargeError(VideoError):
+    """A remote file is larger than ``storage.source_mib``."""
+
+
+class LocalSource:
+    """The file of ``clip`` on this machine.
+
+    The workers of a run on one node share a copy. :meth:`close` removes it, unless another still needs it. The copy of a
+    killed worker is removed by the next worker.
+    """
+
+    def __init__(self, clip: Clip, config: StorageConfig) -> None:
+        self.clip = clip
+        self._attempts = Attempts(config)
+        self._copy: Path | None = None
+        self._error: Exception | None = None
+
+    @property
+    def retries(self) -> int:
+        """How often fetching the file was retried."""
+        return self._attempts.retries
+
+    def path(self, clock: StepClock) -> str:
+        """Where the file lies on this machine. The first call fetches a remote file, and the time counts as step ``fetch``.
+
+        Raises :class:`VideoError` if the file is missing or too large, :class:`FetchError` if the storage refuses or all
+        tries have failed, and ``OSError`` if this machine has no room. Further calls raise the same error at once.
+        """
+        if self._copy is not None:
+            return str(self._copy)
+        where = location(self.clip.path)
+        if not is_remote(where):
+            return self.clip.path
+        with clock.step("fetch"):
+            if self._error is not None:
+                raise self._error
+            try:
+                self._copy = self._fetch(where)
+            except Exception as error:
+                self._error = error
+                raise
+        return str(self._copy)
+
+    def told(self, text: str) -> str:
+        """``text`` with the name of the file instead of that of its copy, and without secrets."""
+        if self._copy is not None:
+            text = text.replace(str(self._copy), self.clip.path)
+        return scrubbed(text)
+
+    def close(self) -> None:
+        """Remove the copy."""
+        self._attempts.close()
+
+    def _fetch(self, where: Path) -> Path:
+        suffix = PurePosixPath(where.name).suffix  # demuxers and error messages use it
+        name = _name_in_run(self.clip.path) + (suffix if _SUFFIX.fullmatch(suffix) else "")
+        limit_mib = self._attempts.config.source_mib
+        try:
+            with self._attempts.in_use():
+                return shared_copy(self._attempts.scratch, name, lambda copy: download(where, copy, limit_mib << 20))
+        except FileNotFoundError:
+            raise NotAFileError(f"{where} does not exist; restore the file or remove it from the manifest") from None
+        except TooLarge:
+            raise TooLargeError(
+                f"{where} is larger than storage.source_mib, {limit_mib}; raise that or remove the file from the manifest"
+            ) from None
+        except OSError as error:
+            if machine_is_at_fault(error):
+                raise
+            raise FetchError(f"{where} cannot be fetched: {error.strerror or error}") from error
+
+
+def _name_in_run(url: str) -> str:
+    """A name for the copy of ``url`` that only this run uses, because the file may change before the next."""
+    if not ray.is_initialized():
+        return secrets.token_hex(16)
+    run = ray.get_runtime_context()
+    return hashlib.blake2b(f"{run.get_node_id()}\0{run.get_job_id()}\0{url}".encode(), digest_size=16).hexdigest()
+
+
+class _Sources:
+    """The source that a worker used last. Its next clip is often of the same one, and needs no copy and no probe then."""
+
+    def __init__(self, config: StorageConfig) -> None:
+        self._config = config
+        self._last: LocalSource | None = None
+        self._probed: tuple[tuple[object, ...], Probe] | None = None
+
+    def open(self, clip: Clip) -> LocalSource:
+        """The source of ``clip``. It is valid until the next call."""
+        last = self._last
+        if last is not None and last.clip.path == clip.path and last._copy is not None and last._copy.exists():
+            last.clip, last._attempts.retries = clip, 0
+            return last
+        self.close()
+        self._last = LocalSource(clip, self._config)
+        return self._last
+
+    def probe(self, path: str) -> Probe:
+        """As :func:`faceloom.curation.footage.video.probe`, which reads the whole file."""
+        try:
+            status = os.stat(path)  # noqa: PTH116
+        except OSError:
+            return probe(path)  # names the cause
+        version = path, status.st_ino, status.st_size, status.st_mtime_ns
+        if self._probed is None or self._probed[0] != version:
+            self._probed = version, probe(path)
+        return self._probed[1]
+
+    def close(self) -> None:
+        """Remove the copy."""
+        if self._last is not None:
+            self._last.close()
+            self._last = None

@@ -1,0 +1,91 @@
+"""Applies the measures to the windows of one followed face."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.drafts import _late_ms
+from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
+from faceloom.curation._select.views import Shots
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.measure._loading.own import Ready
+from faceloom.curation.measure.view import Shot
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.rules.table import first_failure
+
+
+class Judge:
+    """Judges windows of ``clip``, which has these ``statistics``. ``others`` show the other people in the picture."""
+
+    def __init__(
+        self,
+        clip: FollowedClip,
+        probed: Probe,
+        reader: FrameReader,
+        statistics: Mapping[str, float],
+        measures: Sequence[Ready],
+        config: CurationConfig,
+        clock: StepClock,
+        *,
+        all_statistics: bool = False,
+        others: Sequence[Shot] = (),
+    ) -> None:
+        self.clip, self.statistics, self.config = clip, statistics, config
+        self._shots = Shots(clip, probed, config.character.max_gap)
+        self._reader, self._measures, self._clock = reader, measures, clock
+        self._all_statistics, self._others = all_statistics, others
+        self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
+
+    def broken(self, window: Candidate) -> Rejected | None:
+        """The first rule that ``window`` breaks, as far as it is measured."""
+        return first_failure({**self.statistics, **window.statistics}, self.config)
+
+    def measured(self, window: Candidate) -> dict[str, float]:
+        """The statistics of the window that take long."""
+        config, view = self.config, self._shots.view(window, self._reader)
+        view.clip_s, view.longer_s, view.others = config.export.seconds, config.window.longer_s, self._others
+        late: dict[str, float] = {}
+        for measure in self._measures:
+            if not (measure.measure.limits or self._all_statistics) and first_failure(late, config):
+                continue  # it only describes the window, which is lost already
+            with self._clock.step(measure.name):
+                late |= measure(view)
+            view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
+        self._notes[window.start, window.stop] = view.text_boxes, view.texts
+        return late
+
+    def noted(self, window: Candidate) -> Candidate:
+        """A window that was measured, with what the measures found besides numbers."""
+        text_boxes, texts = self._notes[window.start, window.stop]
+        return replace(window, text_boxes=text_boxes, texts=texts)
+
+    def complete(self, window: Candidate) -> Candidate:
+        """``window`` with all that the measures find."""
+        return self.noted(replace(window, statistics=window.statistics | self.measured(window)))
+
+    def passed(self, window: Candidate) -> Candidate | None:
+        """``window``, complete, if it breaks no rule."""
+        if self.broken(window) is None and self.broken(window := self.complete(window)) is None:
+            return window
+        return None
+
+    def spoken(self, window: Candidate) -> np.ndarray | None:
+        """When the words around a complete ``window`` are heard in its sample: ``[N, 2]``. None if that is not known."""
+        if other_voice(window.statistics):
+            return None
+        for measure in self._measures:
+            with self._clock.step(measure.name):
+                if (words := measure.measure._spoken(self._shots.around(window)[0])) is not None:
+                    return words + _late_ms(window, self.config) / 1000
+        return None
+
+    def with_longer(self, window: Candidate) -> Candidate:
+        """``window`` with the first of the longer ones around it that passes, if ``window.longer_s`` asks for that."""
+        if not self.config.window.longer_s:
+            return window
+        passing = filter(None, map(self.passed, longer_candidates(self.clip, window, self.config)))
+        return replace(window, longer=next(passing, None))

@@ -1,0 +1,28 @@
+"""Shows the windows of a followed clip to measures, each within its shot."""
+
+from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.measure.view import Shot, SourceWindow
+
+
+class Shots:
+    """The shots of ``clip``, which is of the file ``probed``."""
+
+    def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int) -> None:
+        self._clip, self._probed = clip, probed
+        self._spans = clip.shots(max_gap)
+        self._made: dict[int, Shot] = {}
+
+    def around(self, window: Candidate) -> tuple[Shot, int]:
+        """The shot of ``window``, the same object for all its windows, and the frame of it at which the window begins."""
+        first, end = next((a, b) for a, b in self._spans if a <= window.start and window.stop <= b)
+        if first not in self._made:
+            clip, part = self._clip, slice(first, end)
+            times_s, record = clip.sampling.times_s[part], clip.track.record.frames(part)
+            self._made[first] = Shot(self._probed, times_s, clip.sampling.fps, record, clip.canonical)
+        return self._made[first], window.start - first
+
+    def view(self, window: Candidate, reader: FrameReader) -> SourceWindow:
+        """What measures see of ``window``."""
+        indices = self._clip.sampling.indices[window.start : window.stop]
+        return SourceWindow(*self.around(window), reader, indices, window.record, window.crop)

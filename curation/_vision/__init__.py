@@ -1,0 +1,1 @@
+"""What frames and landmarks show: cuts, faces, people, motion and quality, each with its settings."""

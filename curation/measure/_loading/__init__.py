@@ -1,0 +1,1 @@
+"""Finds, records and loads the measures that a user adds."""

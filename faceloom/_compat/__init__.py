@@ -1,0 +1,1 @@
+"""Keeps the names and calls of released versions working. Nothing else in Faceloom uses this package."""

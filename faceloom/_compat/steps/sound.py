@@ -1,0 +1,19 @@
+"""Measures the audio of a followed clip by itself, outside a run."""
+
+from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation._select.views import Shots
+from faceloom.curation.footage.video import Probe
+from faceloom.curation.measure.sound import SoundTools as SoundTools
+from faceloom.curation.measure.sound import sound_statistics
+
+
+class ClipSound:
+    """The audio of one clip. A shot is decoded when it is first asked for."""
+
+    def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int, tools: SoundTools) -> None:
+        self._shots, self._tools = Shots(clip, probed, max_gap), tools
+
+    def statistics(self, window: Candidate) -> dict[str, float]:
+        """The statistics of the audio around ``window``. Those that cannot be judged are missing."""
+        shot, start = self._shots.around(window)
+        return sound_statistics(shot, start, start + window.stop - window.start, self._tools)

@@ -1,0 +1,1 @@
+"""Runs that make a layer from every sample of a dataset."""

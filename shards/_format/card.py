@@ -1,0 +1,190 @@
+"""The dataset card, ``README.md``: files and features for Hugging Face ``datasets``, and a description for people.
+
+It names no file of the footage and no person, and has no time stamp: equal datasets have equal cards.
+"""
+
+import hashlib
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from logging import getLogger
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+import yaml
+
+from faceloom.errors import UserError
+from faceloom.shards._format.storage import parquet_sources, read_bytes, write_atomic
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
+from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
+
+logger = getLogger("faceloom.shards.card")
+
+CARD_NAME = "README.md"
+SHARDS_CARD_NAME = ".huggingface.yaml"
+_MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
+_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
+_MOST_SOURCES = 100
+
+
+def update_card(root: Path, record: DatasetRecord | None = None) -> bool:
+    """Write the card of the dataset at ``root``, whose ``record`` need not be saved yet. The caller holds the lease.
+
+    Returns False, after a warning, if a file that somebody else wrote or edited is in the way; that file stays. Raises
+    :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be written.
+    """
+    record = record or DatasetRecord.load_complete(root)
+    try:
+        fields = _fields(root, record)
+        description = "\n".join(_description(root, record))
+    except (DamageError, pa.ArrowException, FileNotFoundError) as error:
+        raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
+    card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
+    # Given the folder of the shards, `datasets` would otherwise load their indexes.
+    beside_shards = _replace(root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n")
+    return _replace(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards
+
+
+def _replace(path: Path, text: str, comment: str) -> bool:
+    """Write ``text`` and, as a ``comment``, its hash, unless the file is there without a hash that matches."""
+
+    def signed(body: bytes) -> bytes:
+        return body + comment.format(f"{_MARK} {hashlib.sha256(body).hexdigest()[:16]}").encode()
+
+    try:
+        before, now = read_bytes(path) if path.exists() else b"", signed(text.encode())
+        if before and before != signed(before[: -len(signed(b""))]):
+            logger.warning("%s has your own text and was not updated; move it away, then run: faceloom card", path)
+            return False
+        if before != now:
+            write_atomic(path, now)
+    except OSError as error:
+        raise UserError(
+            f"cannot write {path}: {error.strerror}; free some space or fix its permissions, then run the same command again"
+        ) from None
+    return True
+
+
+def _fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
+    part = next((shard.part for shard in record.shards if shard.samples), None)
+    entries = () if part is None else read_index(index_path(root, part)).entries
+    return stored_fields(BASE_LAYER, {entry.field for entry in entries})
+
+
+def _declaration(record: DatasetRecord, fields: Sequence[Field], folder: str) -> str:
+    """YAML that spares ``datasets`` its guesses: of the files by their names, and of the types by the first five samples."""
+    config = {
+        "config_name": "default",
+        # The cache of `datasets` is keyed by this declaration, so it must change when clips are added or taken down.
+        "description": f"Faceloom dataset {record.checksum}",
+        "data_files": [{"split": "train", "path": f"{folder}*.{BASE_LAYER}.tar"}],
+    }
+    features = [{"name": field.name, **_feature(field)} for field in fields]
+    features += [{"name": name, "dtype": "string"} for name in ("__key__", "__url__")]
+    tree = {"tags": ["webdataset", "video"], "configs": [config], "dataset_info": {"features": features}}
+    return yaml.safe_dump(tree, sort_keys=False, default_flow_style=None)
+
+
+def _feature(field: Field) -> dict[str, Any]:
+    if field.shape is None:
+        # The type `video` would need torchcodec and FFmpeg's libraries. `json` takes keys that only some samples have.
+        return {"dtype": {".mp4": "binary", ".jpg": "image", ".json": "json"}[Path(field.name).suffix]}
+    if len(field.shape) == 1:
+        return {"list": field.dtype}
+    return {"dtype": {f"array{len(field.shape)}_d": {"shape": list(field.shape), "dtype": field.dtype}}}
+
+
+def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
+    sources, rules = _counts(root, record)
+    total = sum(sources.values(), Counter[str]())
+    yield "# Portrait video clips\n"
+    yield f"Curated with Faceloom. Each sample shows one person in {FRAMES} frames of {HEIGHT}×{WIDTH} px.\n"
+    made_by = [
+        _text(record.config.get(section, {}).get(key))
+        for section, key in (("landmarks", "backend"), ("flow", "model"), ("face", "encoder"))
+    ]
+    size = f"{sum(shard.bytes for shard in record.shards) / 1e9:,.2f}"
+    yield from _table(
+        ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(total["samples"], size, *made_by)]
+    )
+    yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
+    yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
+    yield "## Sources and licences\n"
+    yield "The licences are as they were given with the footage. A kept clip may have several samples.\n"
+    counted = ("clips", "kept", "rejected", "failed", "samples")
+    ordered = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
+    rows = [(*names, *(counts[name] for name in counted)) for names, counts in ordered[:_MOST_SOURCES]]
+    if len(sources) > 1:
+        rows.append((f"all {len(sources):,}", "", *(total[name] for name in counted)))
+    yield from _table(("source", "licence", *counted), rows)
+    yield "## Rules\n"
+    yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
+    if rules:
+        yield from _table(
+            ("rule", "threshold", "clips rejected"), [(*rule, clips) for rule, clips in rules.most_common()]
+        )
+    yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
+
+
+def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
+    """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Names are Markdown."""
+    sources: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    rules: Counter[tuple[str, str]] = Counter()
+    seen: set[str] = set()
+    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
+        with pq.ParquetFile(source) as file:
+            table = file.read(columns=_COLUMNS)
+        table = table.append_column("saved", pa.repeat(False, len(table)) if record.repacked else _saved(table))
+        if record.repacked and "track" in table.column_names:
+            table = _by_first_rows(table, seen)
+        table = table.drop_columns([name for name in ("clip_id", "track") if name in table.column_names])
+        if "of_clip" in table.column_names:
+            table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
+        for row in table.group_by(table.column_names, use_threads=False).aggregate([([], "count_all")]).to_pylist():
+            counts, rows = sources[_text(row.get("dataset")), _text(row.get("licence"))], row["count_all"]
+            counts["samples"] += rows * (row["outcome"] == "kept")
+            if row["saved"]:
+                counts.update({"clips": rows, "kept": rows})
+            elif not row.get("further"):
+                counts.update({"clips": rows, row["outcome"]: rows})
+                if row.get("rule"):
+                    threshold = row.get("threshold")
+                    rules[_text(row["rule"]), "" if threshold is None else f"{threshold:.4g}"] += rows
+    return sources, rules
+
+
+def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:
+    """Marks the own rows of clips with tracks of which a further window is kept, whatever became of the first."""
+    if "track" not in table.column_names:
+        return pa.repeat(False, len(table))
+    kept = table.filter((pc.field("outcome") == "kept") & pc.field("track").is_valid())
+    return pc.is_in(table["clip_id"], kept["of_clip"].combine_chunks())
+
+
+def _by_first_rows(table: pa.Table, seen: set[str]) -> pa.Table:
+    """Repacked rows, in which a clip with tracks counts in the first that is ``seen``: its own row may be left behind."""
+    rows = table.select(["clip_id", "of_clip", "track"]).to_pylist()
+    for row in rows:
+        if row["track"] is not None:
+            clip = row["of_clip"] or row["clip_id"]
+            row["of_clip"] = clip if clip in seen else None
+            seen.add(clip)
+    return table.drop_columns("of_clip").append_column(
+        "of_clip", pa.array([row["of_clip"] for row in rows], pa.string())
+    )
+
+
+def _table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:
+    for row in (headings, ["---"] * len(headings), *rows):
+        yield "| " + " | ".join(f"{cell:,}" if isinstance(cell, int) else str(cell) for cell in row) + " |"
+    yield ""
+
+
+def _text(given: object) -> str:
+    """Text of a user as a cell of a Markdown table, in which it can be neither markup nor a link."""
+    line = "".join(character if character.isprintable() else " " for character in str(given or "unknown"))
+    return re.sub(r"[\\`*\[\]<>|&~$:]|\b_|_\b", r"\\\g<0>", line)

@@ -1,0 +1,153 @@
+"""Receipts of takedowns: what was removed from a dataset, and by which hashes it is recognised if it comes again.
+
+They lie in ``takedowns/``. Whatever adds to a dataset, or makes another one of it, leaves out what they name. A hash hides a
+name from whoever reads the file, but not from whoever guesses the name.
+"""
+
+import hashlib
+import os
+import unicodedata
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from faceloom.errors import UserError
+from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
+
+RECEIPTS_FOLDER = "takedowns"
+COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track")
+"""What a clip is recognised by: columns of the ledger and, but for ``of_clip`` and ``track``, of the manifest."""
+
+
+class Receipt(SealedRecord):
+    """What one takedown removed from one dataset. ``keys`` are those of :func:`key_of`."""
+
+    when: str
+    """UTC."""
+    reason: str
+    request: str
+    """A hash of what was asked for, by which the same request is recognised."""
+    clips: int
+    samples: int
+    files: tuple[str, ...]
+    """The files that were rewritten."""
+    keys: tuple[str, ...]
+
+    @property
+    def name(self) -> str:
+        """The receipt's file in its folder."""
+        return f"{self.when.replace(':', '').replace('-', '')}-{self.request[:8]}.json"
+
+
+@lru_cache(maxsize=2**16)
+def key_of(kind: str, name: str) -> str:
+    """The key of a ``source``, ``person``, ``licence``, ``clip``, ``track`` or ``file``, or of a source that is ``closed``.
+
+    Sources and persons are named ``DATASET/NAME``. A closed source keeps its samples, but gives no new ones: a face was taken
+    down from it that nothing would recognise in another window.
+    """
+    return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
+
+
+def file_key(path: str) -> str:
+    """The key of a file, whichever link leads to it."""
+    return key_of("file", path if "://" in path else os.path.realpath(path))
+
+
+@dataclass(frozen=True)
+class KeptOut:
+    """What must not come into a dataset. Empty, and false, if nothing was ever taken down."""
+
+    keys: frozenset[str]
+
+    def __bool__(self) -> bool:
+        return bool(self.keys)
+
+    def has(self, clip: Mapping[str, Any]) -> bool:
+        """Whether this clip must stay out. ``clip`` has those of :data:`COLUMNS` that are known.
+
+        A clip with a ``path`` and no ``outcome`` is still to be decided, so it also stays out if its source is closed.
+        """
+        return any(key_of(kind, name) in self.keys for kind, name in _names(clip))
+
+    def has_file(self, path: str, corpora: Iterable[str]) -> bool:
+        """Whether anything was taken down from a video that is known only by its path, such as the other one of a pair.
+
+        Footage moves, and receipts of released versions name no files. So a path also counts if it ends with the key of a
+        source that was taken down from one of ``corpora``.
+        """
+        if not self.keys:
+            return False
+        folders = unicodedata.normalize("NFC", path).split("/")
+        ends = ["/".join(folders[start:]) for start in range(len(folders))]
+        ends += [end.rpartition(".")[0] for end in ends]
+        names = [*ends, *(f"{corpus}/{end}" for corpus in corpora for end in ends)]
+        return file_key(path) in self.keys or any(key_of("source", name) in self.keys for name in names)
+
+    def without(self, table: pa.Table) -> pa.Table:
+        """A ledger or manifest without the rows that must stay out."""
+        return table.filter(pa.array(~self.rows(table))) if self.keys else table
+
+    def rows(self, table: pa.Table) -> npt.NDArray[np.bool_]:
+        """Which rows of a ledger or manifest must stay out."""
+        if not self.keys:
+            return np.zeros(len(table), bool)
+        present = [name for name in COLUMNS if name in table.column_names]
+        found = (self.has(row) for batch in table.select(present).to_batches() for row in batch.to_pylist())
+        return np.fromiter(found, bool, len(table))
+
+
+def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
+    for column in ("clip_id", "of_clip"):
+        if clip.get(column):
+            yield "clip", clip[column]
+    # A file with the same bytes is the same source.
+    sources = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
+    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), ("person_id", "may_show"))):
+        for kind, column in product(kinds, columns):
+            if clip.get(column):
+                yield kind, f"{clip.get('dataset')}/{clip[column]}"
+    # Without tracks, a clip counts as one.
+    if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
+        yield "track", track
+    if clip.get("licence"):
+        yield "licence", clip["licence"]
+
+
+def read_receipts(root: Path) -> list[Receipt]:
+    """The receipts of a dataset, oldest first. Raises :class:`UserError` that names one which cannot be read."""
+    folder = root / RECEIPTS_FOLDER
+    remedy = "restore it from a backup: without it, what was taken down could come back"
+    names = sorted(name for name in file_names(folder) if name.endswith(".json") and not name.startswith("."))
+    return [Receipt.from_bytes(read_bytes(folder / name), folder / name, remedy) for name in names]
+
+
+def kept_out(root: Path) -> KeptOut:
+    """What the receipts of a dataset keep out of it. Raises :class:`UserError` like :func:`read_receipts`."""
+    return KeptOut(frozenset(key for receipt in read_receipts(root) for key in receipt.keys))
+
+
+def refuse_put_back(root: Path, rows: pa.Table) -> None:
+    """Raise :class:`UserError` if any of these rows of its ledger were taken down from ``root``, as in a restored backup."""
+    if kept_out(root).rows(rows).any():
+        raise UserError(f"{root} has clips that were taken down; remove them first: faceloom takedown {root}")
+
+
+def write_receipt(root: Path, receipt: Receipt) -> None:
+    """Add a receipt to those of a dataset."""
+    make_folder(root / RECEIPTS_FOLDER)
+    write_atomic(root / RECEIPTS_FOLDER / receipt.name, receipt.to_bytes())
+
+
+def told_of(roots: Iterable[Path]) -> list[str]:
+    """When clips were taken down from each dataset for the last time, in words; nothing of the others."""
+    last = {root: receipts[-1] for root in roots if (receipts := read_receipts(root))}
+    return [f"clips were taken down from {root} on {receipt.when[:10]}" for root, receipt in last.items()]

@@ -1,0 +1,42 @@
+"""Replaces files of a dataset all at once: at every moment, whoever opens it finds all of the old ones or all of the new.
+
+New files are prepared in the folder ``next/``, below their names in the dataset. Then ``dataset.json`` is marked, in one
+write: from now on they count. They are moved to their places, the new ``dataset.json`` last, which has no mark. If that is
+interrupted, whoever opens the dataset next goes on with it, as databases do with their journals.
+"""
+
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.shards._format.storage import files_below, make_folder, move_file, remove_folder
+
+NEXT_FOLDER = "next"
+
+
+class UnfinishedReplacement(UserError):
+    """Files of a dataset count that are not there."""
+
+
+def discard_prepared(root: Path) -> None:
+    """Delete what was prepared for ``root`` and never counted."""
+    remove_folder(root / NEXT_FOLDER)
+
+
+def put_in_place(root: Path, last: str) -> None:
+    """Move the prepared files to their places in ``root``, with the file ``last`` as the last one.
+
+    Any number of processes may do so at the same time. Empty folders stay in ``next/``. Raises :class:`UserError` if this one
+    may not write there.
+    """
+    prepared = root / NEXT_FOLDER
+    files = sorted(files_below(prepared), key=lambda path: (path == prepared / last, str(path)))
+    try:
+        for path in files:
+            target = root.joinpath(*path.parts[len(prepared.parts) :])
+            make_folder(target.parent)
+            move_file(path, target)
+    except Exception as error:  # every fsspec backend has its own exceptions
+        raise UserError(
+            f"files of {root} were being replaced when that was interrupted, and cannot be put in place: {error}; run "
+            f"`faceloom status {root}` as a user with write access"
+        ) from None

@@ -1,0 +1,1 @@
+"""Finds copies and people by the signatures of clips."""

@@ -1,0 +1,1 @@
+"""What the reader and the loader are made of."""

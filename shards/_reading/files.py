@@ -1,0 +1,123 @@
+"""The files of a dataset, wherever it is: in a folder on this machine, or at any fsspec URL through a cache."""
+
+import hashlib
+import os
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from faceloom.errors import UserError
+from faceloom.shards._format.replacing import UnfinishedReplacement
+from faceloom.shards._format.storage import make_folder
+from faceloom.shards.cache import ShardCache
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
+from faceloom.shards.index import DamageError
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
+from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage import transfers
+from faceloom.storage.location import file_system, location
+
+_FILE = "file://"
+
+
+class DatasetFiles:
+    """The files of the dataset at ``root``. If there is a ``cache``, all of them are read through it.
+
+    Raises :class:`UserError` if the root is not on this machine and there is no cache.
+    """
+
+    def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
+        self.root = str(root).removeprefix(_FILE)
+        self.cache = cache
+        if cache is None and "://" in self.root:
+            raise UserError(
+                f"{root} is not on this machine; copy it with `faceloom shards repack {root} --out DIR`, or in Python give "
+                "the dataset a cache (a folder and a size)"
+            )
+
+    def name(self, file: str) -> str:
+        """The full name of ``file``, for messages."""
+        return f"{self.root.rstrip('/')}/{file}"
+
+    def open(self, file: str, sha256: str) -> int:
+        """Open ``file`` and return a descriptor, which the caller must close.
+
+        Raises :class:`DamageError` if the file is missing, and OSError if the system refuses to open it, for example
+        because no descriptor is left or permission is denied.
+        """
+        if self.cache is not None:
+            return self.cache.open(self.name(file), sha256)
+        try:
+            return os.open(self.name(file), os.O_RDONLY)
+        except FileNotFoundError as error:
+            raise DamageError(f"{self.name(file)}: missing") from error
+
+    def read_index(self, layer: LayerFile) -> bytes:
+        """The index of a tar. Raises :class:`DamageError` if it is not the one that the record lists."""
+        file = index_of(layer)
+        data = self._read(file, layer.index_sha256)
+        if hashlib.sha256(data).hexdigest() != layer.index_sha256 and self.cache is not None:
+            self.cache.discard(layer.index_sha256)
+            data = self._read(file, layer.index_sha256)
+        if hashlib.sha256(data).hexdigest() != layer.index_sha256:
+            raise DamageError(f"{self.name(file)}: not the index that the dataset lists (its sha256 differs)")
+        return data
+
+    def has_layer(self, layer: str) -> bool:
+        """Whether ``layer`` has a record, complete or not. Raises :class:`UserError` if the storage does not say."""
+        if "://" not in self.root:
+            return os.path.exists(layer_record_path(Path(self.root), layer))  # noqa: PTH110 - Path.exists may raise
+        system, path = file_system(self.root)
+        file = str(layer_record_path(Path(), layer))
+        try:
+            _fetched(system, f"{path}/{file}")
+        except (FileNotFoundError, PermissionError):
+            return False  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
+        except Exception as error:  # every fsspec backend has its own exceptions
+            raise UserError(f"cannot read {self.name(file)}: {error}") from error
+        return True
+
+    def load_records(self, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+        """Load the record of the dataset, and those of ``layers`` other than the base.
+
+        Raises :class:`UserError` if one is missing, damaged or from another dataset.
+        """
+        layers = [layer for layer in layers if layer != BASE_LAYER]
+        if "://" not in self.root:
+            return _load_records(Path(self.root), layers)
+        with tempfile.TemporaryDirectory() as name:
+            folder = Path(name)
+            make_folder(folder / LAYERS_FOLDER)
+            system, path = file_system(self.root)
+            for file in (folder / RECORD_NAME, *(layer_record_path(folder, layer) for layer in layers)):
+                try:
+                    file.write_bytes(_fetched(system, f"{path}/{file.relative_to(folder)}"))
+                except FileNotFoundError:
+                    continue  # it is reported below, like that of a local dataset
+                except Exception as error:  # every fsspec backend has its own exceptions
+                    raise UserError(f"cannot read {self.name(str(file.relative_to(folder)))}: {error}") from error
+            try:
+                return _load_records(folder, layers)
+            except UnfinishedReplacement:
+                DatasetRecord.load(location(self.root))  # finishes it there
+                return self.load_records(layers)
+            except UserError as error:
+                raise UserError(str(error).replace(name, self.root)) from None
+
+    def _read(self, file: str, sha256: str) -> bytes:
+        with os.fdopen(self.open(file, sha256), "rb") as stream:
+            return stream.read()
+
+
+def _fetched(system: Any, path: str) -> bytes:
+    return bytes(transfers.current().run(f"reading {path}", lambda: system.cat_file(path, **transfers.plain(system))))
+
+
+def index_of(layer: LayerFile) -> str:
+    """The index beside a tar, relative to the dataset like ``layer.file``."""
+    return layer.file.removesuffix(".tar") + ".parquet"
+
+
+def _load_records(root: Path, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+    base = DatasetRecord.load(root)
+    return base, {layer: LayerRecord.load(root, layer, base) for layer in layers}

@@ -1,0 +1,1 @@
+"""Takedowns: finding what has to go, and removing it."""

@@ -1,0 +1,318 @@
+"""Removes clips from one dataset: from its ledger, its shards, all its layers and whatever else lies beside them."""
+
+import json
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import BinaryIO
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.captions import CAPTIONS_FOLDER
+from faceloom.shards._format.measures import remove_rows
+from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
+from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
+from faceloom.shards._format.signatures import SIGNATURE_FOLDER
+from faceloom.shards._format.storage import (
+    file_names,
+    files_below,
+    make_folder,
+    parquet_source,
+    parquet_sources,
+    remove_folder,
+    remove_temporaries,
+    write_atomic,
+    write_table,
+)
+from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
+from faceloom.shards._format.tracks import track_of, without_tracks
+from faceloom.shards.dataset import (
+    LEDGER_FOLDER,
+    NEXT_RECORD_NAME,
+    RECORD_NAME,
+    SHARD_FOLDER,
+    TRIAL_FOLDER,
+    DatasetRecord,
+    LayerFile,
+    ManifestSummary,
+    ledger_path,
+)
+from faceloom.shards.index import DamageError
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
+from faceloom.shards.relations import RELATIONS_NAME, find_relations
+from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import is_remote
+
+_TELEMETRY = "telemetry"
+_OF_BLOCK = (SHARD_FOLDER, LEDGER_FOLDER, SIGNATURE_FOLDER, CAPTIONS_FOLDER, _TELEMETRY)
+"""Folders whose files are void if their block is not committed."""
+_TABLE = re.compile(r"part-\d+\.parquet")
+
+
+def remove_clips(root: Path, rows: pa.Table, receipt: Receipt) -> Receipt:
+    """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
+
+    ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
+    No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
+
+    Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
+    """
+    _remove_uncommitted(root)
+    try:
+        return _Removal(root, rows).carry_out(receipt)
+    except DamageError as error:
+        raise UserError(
+            f"{error}; nothing was changed; to see what else is damaged, run: faceloom verify {root}"
+        ) from None
+    except OSError as error:
+        raise UserError(
+            f"cannot write {root}: {error.strerror or error}; free some space or fix its permissions, then run the same "
+            "command again"
+        ) from None
+
+
+def remove_strays(root: Path) -> None:
+    """Delete what belongs to no row of the ledger, and so cannot be told from what is taken down.
+
+    Interrupted runs leave such files. Released versions also wrote captions of clips that were taken down meanwhile.
+    """
+    _remove_uncommitted(root)
+    for name in filter(_TABLE.fullmatch, file_names(root / CAPTIONS_FOLDER) & file_names(root / LEDGER_FOLDER)):
+        path = root / CAPTIONS_FOLDER / name
+        clips = pq.read_table(parquet_source(root / LEDGER_FOLDER / name), columns=["clip_id"])["clip_id"]
+        table = _read_table(path, parquet_source(path))
+        left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
+        if len(left) < len(table):
+            write_table(path, left)
+
+
+def rename_groups(root: Path, gone: Collection[str]) -> None:
+    """Rename the groups of people that are named after a clip that is ``gone``. They get the same name in every dataset."""
+    table = find_relations(root)
+    if table is None:
+        return
+    before = table["person_group"].to_pylist()
+    names = [key_of("group", name)[-len(name) :] if name in gone else name for name in before]
+    if names != before:
+        place = table.schema.get_field_index("person_group")
+        write_table(root / RELATIONS_NAME, table.set_column(place, table.schema.field(place), pa.array(names)))
+
+
+def _read_table(path: Path, source: Path | BinaryIO) -> pa.Table:
+    try:
+        return pq.read_table(source)
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(
+            f"{path} cannot be read ({error}), and may hold what is taken down; delete it, then run the same command again"
+        ) from None
+
+
+@dataclass
+class _Changed:
+    """What a layer's record has to say of the parts that were written again."""
+
+    files: dict[int, LayerFile] = field(default_factory=dict)
+    ledger: dict[int, str] = field(default_factory=dict)
+
+    def of(self, record: DatasetRecord | LayerRecord) -> dict[str, object]:
+        """The changed fields of ``record``; none if it lists no files yet."""
+        if not record.complete:
+            return {}
+        return {
+            "shards": tuple(self.files.get(file.part, file) for file in record.shards),
+            "ledger": tuple(self.ledger.get(part, sha256) for part, sha256 in enumerate(record.ledger)),
+        }
+
+
+class _Removal:
+    """The removal of some rows from one dataset."""
+
+    def __init__(self, root: Path, rows: pa.Table) -> None:
+        self._root, self._next = root, root / NEXT_FOLDER
+        self._rows = rows
+        self._gone = rows["clip_id"].combine_chunks()
+        # Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row.
+        self._with_clips = pa.concat_arrays([self._gone, track_of(rows)])
+        self._heirs: dict[int, int] = {}
+        """By part: how many clips lose their own row, and stay."""
+        self._record = DatasetRecord.load(root)
+        self._in_work = self._record.in_work(root)
+        """Differs from the record while clips are being added."""
+
+    def carry_out(self, receipt: Receipt) -> Receipt:
+        record = self._record
+        parts = sorted(set(self._rows["part"].to_pylist()))
+        layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
+        base = _Changed()
+        for part in parts:
+            complete = record.complete and part < record.manifest.blocks
+            self._write_part(
+                part, BASE_LAYER, record if complete else record.model_copy(update={"complete": False}), base
+            )
+        update = {
+            **base.of(record),
+            "manifest": self._summary(record.manifest),
+            "licences": self._licences(record),
+            # Parts that keep their files, and the layers made of them, are still valid.
+            "continues": (*record.continues, record.checksum) if record.complete else record.continues,
+        }
+        new = record.model_copy(update=update)
+        for layer in layers:
+            changed = _Changed()
+            for part in parts:
+                if _exists(layer_ledger_path(self._root, layer.layer, part)):
+                    self._write_part(part, layer.layer, layer, changed)
+            now = new.checksum if layer.base == record.checksum else layer.base
+            layer.model_copy(update=changed.of(layer) | {"base": now}).save(self._next)
+        if self._in_work is not record:
+            continues = (*self._in_work.continues, new.checksum)
+            update = {"manifest": self._summary(self._in_work.manifest), "continues": continues}
+            self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
+        self._write_relations(new)
+        self._write_beside()
+        remove_rows(self._root, self._next, self._gone)
+        self._write_logs()
+        make_folder(self._next)
+        new.save(self._next)
+        receipt = receipt.model_copy(update={"files": self._prepared()})
+        write_receipt(self._next, receipt)
+        # From here on, the dataset is the new one.
+        record.model_copy(update={"has_next": True}).save(self._root)
+        put_in_place(self._root, RECORD_NAME)
+        discard_prepared(self._root)
+        return receipt
+
+    def _prepared(self) -> tuple[str, ...]:
+        """The names of the prepared files in the dataset."""
+        before = len(self._next.parts)
+        return tuple(sorted("/".join(path.parts[before:]) for path in files_below(self._next)))
+
+    def _write_part(self, part: int, name: str, record: DatasetRecord | LayerRecord, changed: _Changed) -> None:
+        """Prepare a part of a layer without the removed clips, if it has any: its ledger fragment and, if need be, tar."""
+        path = ledger_path(self._root, part) if name == BASE_LAYER else layer_ledger_path(self._root, name, part)
+        if record.complete:
+            check_sha256(path, record.ledger[part])
+        table = pq.read_table(parquet_source(path))
+        gone = pc.is_in(table["clip_id"], self._gone).to_numpy()
+        if not gone.any():
+            return
+        if name == BASE_LAYER:
+            table, self._heirs[part] = without_tracks(table, self._gone)
+        done = "kept" if name == BASE_LAYER else "encoded"
+        layer = StoredLayer(self._root, name, record, done, table, np.full(len(table), part))
+        run = (table.schema.metadata or {}).get(b"run", b"").decode()
+        stay = np.flatnonzero(~gone)
+        if (pc.equal(table["outcome"], done).to_numpy() & gone).any():
+            changed.files[part], changed.ledger[part] = layer.write_part(self._next, part, stay, run)
+        else:
+            changed.ledger[part] = layer.write_ledger(self._next, part, stay, run)
+
+    def _summary(self, manifest: ManifestSummary) -> ManifestSummary:
+        """The summary of a manifest that no longer has these clips: the number of those that stay in each block."""
+        of_manifest = self._rows
+        if not self._record.repacked:
+            of_manifest = of_manifest.filter(pc.is_null(of_manifest["of_clip"]))
+        removed = np.bincount(of_manifest["part"].to_numpy(), minlength=manifest.blocks)
+        names = file_names(self._root / LEDGER_FOLDER)
+        done = [block for block in range(manifest.blocks) if ledger_path(self._root, block).name in names]
+        left = [0] * (max(done, default=-1) + 1)
+        for block in done:
+            left[block] = manifest.block_rows(block) - int(removed[block]) + self._heirs.get(block, 0)
+        return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(left))
+
+    def _licences(self, record: DatasetRecord) -> tuple[str, ...]:
+        """The licences of the clips that stay. All that there were, if the run has not seen all clips yet."""
+        if not record.complete:
+            return record.licences
+        left: set[str] = set()
+        for _, source in parquet_sources(sorted((self._root / LEDGER_FOLDER).glob("part-*.parquet"))):
+            with pq.ParquetFile(source) as file:
+                if "licence" not in file.schema_arrow.names:
+                    return record.licences
+                table = file.read(columns=["clip_id", "licence"])
+            stay = pc.invert(pc.is_in(table["clip_id"], self._gone))
+            left.update(table["licence"].filter(stay).unique().to_pylist())
+        return tuple(licence for licence in record.licences if licence in left)
+
+    def _write_relations(self, new: DatasetRecord) -> None:
+        """Prepare the copies and people without the removed clips. They are as valid as they were."""
+        path = self._root / RELATIONS_NAME
+        if not _exists(path):
+            return
+        table = pq.read_table(parquet_source(path))
+        metadata = dict(table.schema.metadata or {})
+        if metadata.get(b"base", b"").decode() == self._record.checksum:
+            metadata[b"base"] = new.checksum.encode()
+        table = table.filter(pc.invert(pc.is_in(table["clip_id"], self._with_clips)))
+        place = table.schema.get_field_index("copy_of")
+        best = pc.if_else(pc.is_in(table["copy_of"], self._with_clips), None, table["copy_of"])
+        table = table.set_column(place, table.schema.field(place), best.cast(pa.string()))
+        write_table(self._next / RELATIONS_NAME, table.replace_schema_metadata(metadata))
+
+    def _write_beside(self) -> None:
+        """Prepare every table ``FOLDER/part-NNNNN.parquet`` that has a ``clip_id``, such as captions, without these clips."""
+        for name in sorted(file_names(self._root) - {LEDGER_FOLDER, SHARD_FOLDER}):
+            folder = self._root / name
+            tables = sorted(path for path in folder.glob("part-*.parquet") if _TABLE.fullmatch(path.name))
+            if tables:
+                remove_temporaries(folder)
+            for path, source in parquet_sources(tables):
+                table = _read_table(path, source)
+                if "clip_id" not in table.column_names:
+                    continue
+                gone = pc.is_in(table["clip_id"].cast(pa.string()), self._with_clips)
+                if pc.any(gone).as_py():
+                    write_table(self._next / folder.name / path.name, table.filter(pc.invert(gone)))
+
+    def _write_logs(self) -> None:
+        """Prepare the logs of runs without the lines that name these clips or their sources."""
+        if is_remote(self._root):  # there are none
+            return
+        clips, sources = (set(self._rows[name].to_pylist()) for name in ("clip_id", "source_key"))
+        paths = [path for path in set(self._rows["path"].to_pylist()) if path]
+        for path in sorted((self._root / _TELEMETRY).glob("*.jsonl*")):
+            lines = path.read_text("utf-8", errors="replace").splitlines(keepends=True)
+            left = [line for line in lines if not _names_any(line, clips, sources, paths)]
+            if len(left) < len(lines):
+                make_folder(self._next / path.parent.name)
+                write_atomic(self._next / path.parent.name / path.name, "".join(left).encode())
+
+
+def _names_any(line: str, clips: set[str], sources: set[str], paths: Sequence[str]) -> bool:
+    try:
+        told = json.loads(line)
+    except ValueError:
+        told = {}
+    if isinstance(told, dict) and (told.get("clip_id") in clips or told.get("clip") in sources):
+        return True
+    return any(path in line for path in paths)
+
+
+def _remove_uncommitted(root: Path) -> None:
+    """Delete what an interrupted run has written of blocks that it did not commit. It would write them again."""
+    remove_folder(root / TRIAL_FOLDER)
+    layers = {BASE_LAYER: (LEDGER_FOLDER,)} | {name: (LAYERS_FOLDER, name) for name in layer_names(root)}
+    committed = {
+        layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}
+        for layer, folder in layers.items()
+    }
+    unfinished = not DatasetRecord.load(root).in_work(root).complete
+    folders = {*_OF_BLOCK} & file_names(root)
+    for folder in (root, *(root / name for name in sorted(folders))):
+        remove_temporaries(folder)
+        for name in file_names(folder):
+            part, _, rest = name.partition(".")
+            # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
+            layer = rest.rpartition(".")[0] if folder.name == SHARD_FOLDER else BASE_LAYER
+            at_stake = folder.name == SHARD_FOLDER or unfinished
+            if at_stake and part.startswith("part-") and part not in committed.get(layer, {part}):
+                (folder / name).unlink()
+
+
+def _exists(path: Path) -> bool:
+    return path.name in file_names(path.parent)

@@ -1,0 +1,465 @@
+"""Finds everything in datasets that came from a source, a person, a track or a licence, and removes it.
+
+Only the shards that hold some of it are written again, and what stays in them keeps its bytes. A dataset changes all at once,
+see :mod:`faceloom.shards._format.replacing`. Its receipt (:mod:`faceloom.shards._format.receipts`) keeps what was removed
+out of it.
+"""
+
+import hashlib
+import json
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from logging import getLogger
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.shards._format.card import update_card
+from faceloom.shards._format.leases import taking_down
+from faceloom.shards._format.receipts import (
+    RECEIPTS_FOLDER,
+    KeptOut,
+    Receipt,
+    file_key,
+    key_of,
+    read_receipts,
+    write_receipt,
+)
+from faceloom.shards._format.replacing import discard_prepared
+from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._removing.people_shown import Track, tracks_in
+from faceloom.shards._removing.removal import remove_clips, remove_strays, rename_groups
+from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.shards.relations import SCHEMA as RELATIONS
+from faceloom.shards.relations import clip_of, find_relations, read_relations, related
+
+logger = getLogger("faceloom.shards.takedown")
+
+_COLUMNS = {
+    name: pa.string()
+    for name in (
+        *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
+        *("may_show", "track"),
+    )
+}
+
+
+@dataclass(frozen=True)
+class Request:
+    """What is to be taken down. Sources and persons may be named with their dataset before them: ``DATASET/NAME``.
+
+    ``same_person`` are clips, by id or source, of people who are to be removed wherever ``faceloom copies`` found them.
+    ``tracks`` are samples, by id, that go with all samples of the same person in the same shot.
+    """
+
+    sources: tuple[str, ...] = ()
+    persons: tuple[str, ...] = ()
+    licences: tuple[str, ...] = ()
+    same_person: tuple[str, ...] = ()
+    tracks: tuple[str, ...] = ()
+
+    def __bool__(self) -> bool:
+        return any((self.sources, self.persons, self.licences, self.same_person, self.tracks))
+
+    @property
+    def digest(self) -> str:
+        """A hash by which the same request is recognised."""
+        asked = [sorted(names) for names in (self.sources, self.persons, self.licences, self.same_person)]
+        asked += [sorted(self.tracks)] if self.tracks else []  # receipts of released versions have hashes without them
+        return hashlib.sha256(json.dumps(asked).encode()).hexdigest()
+
+
+@dataclass(frozen=True)
+class Found:
+    """What is to be removed from one dataset: ``rows`` of its ledger, with ``part`` and the reason ``why``."""
+
+    root: Path
+    rows: pa.Table
+    other_tracks: int = 0
+    """How many tracks with samples stay in the sources that lose only some."""
+    tracks: tuple[Track, ...] = ()
+    """The tracks with samples, also those that stay, of the sources that were named or that lose a track."""
+    shares_audio: bool = False
+    """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
+
+    def loses(self, track: Track) -> bool:
+        """Whether ``track`` is to be removed."""
+        return bool(_equal(self.rows["track"], track.name).any())
+
+    @property
+    def clips(self) -> int:
+        """Number of clips; further windows do not count."""
+        return len(clip_of(self.rows).unique())
+
+    @property
+    def samples(self) -> int:
+        """Number of samples."""
+        return int(np.count_nonzero(_kept(self.rows)))
+
+    @property
+    def shards(self) -> int:
+        """Number of shards that hold samples to be removed."""
+        return len(self.rows.filter(pa.array(_kept(self.rows)))["part"].unique())
+
+    @property
+    def sources(self) -> "list[FoundSource]":
+        """What is to be removed of each source."""
+        rows = self.rows
+        columns = _qualified(rows, "source_key"), rows["why"], clip_of(rows), rows["outcome"]
+        clips: dict[tuple[str, str], set[str]] = {}
+        samples: Counter[tuple[str, str]] = Counter()
+        for name, why, clip, outcome in zip(*(column.to_pylist() for column in columns), strict=True):
+            clips.setdefault((name, why), set()).add(clip)
+            samples[name, why] += outcome == "kept"
+        return [FoundSource(name, why, len(clips[name, why]), samples[name, why]) for name, why in clips]
+
+    def as_json(self) -> dict[str, Any]:
+        """What ``--json`` prints."""
+        return {
+            "dataset": str(self.root),
+            "clips": self.clips,
+            "samples": self.samples,
+            "shards": self.shards,
+            "other_tracks": self.other_tracks,
+            "sources": [vars(source) for source in self.sources],
+            "tracks": [
+                {"track": each.name, "source": "/".join(each.source), "place": each.place, "spans_s": each.spans}
+                | {"removed": self.loses(each)}
+                for each in self.tracks
+            ],
+        }
+
+
+@dataclass(frozen=True)
+class FoundSource:
+    """What is to be removed of one source for one reason: numbers of clips and samples."""
+
+    source: str
+    why: str
+    clips: int
+    samples: int
+
+    def __str__(self) -> str:
+        return f"{self.source} ({self.why}): {counted(self.clips, 'clip')}, {counted(self.samples, 'sample')}"
+
+
+@dataclass(frozen=True)
+class Findings:
+    """What a request concerns in all datasets, and the keys that keep it out of them."""
+
+    request: Request
+    found: tuple[Found, ...]
+    keys: frozenset[str]
+    done: tuple[Receipt, ...]
+    """Receipts of the same request: it was carried out before, or was interrupted."""
+
+
+@contextmanager
+def reserved(roots: Sequence[Path]) -> Iterator[None]:
+    """Keep runs away from the datasets during the block. Raises :class:`UserError` if one is at work."""
+    with ExitStack() as held:
+        for root in roots:
+            DatasetRecord.load(root)
+            held.enter_context(taking_down(root))
+            discard_prepared(root)
+        yield
+
+
+def find(roots: Sequence[Path], request: Request) -> Findings:
+    """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
+
+    A source also stands for files with the same bytes. If ``faceloom copies`` has looked for copies, those of sources and
+    persons are found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
+    """
+    if len({root.absolute() for root in roots}) < len(roots):
+        raise UserError("a dataset is given twice; name each one once")
+    records = [DatasetRecord.load(root) for root in roots]
+    receipts = [receipt for root in roots for receipt in read_receipts(root)]
+    done = tuple(receipt for receipt in receipts if not request or receipt.request == request.digest)
+    if not request and not done:
+        raise UserError(
+            "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
+        )
+    ledger = pa.concat_tables(_read_ledger(number, root) for number, root in enumerate(roots))
+    chosen = _Choice(ledger, KeptOut(frozenset(key for receipt in done for key in receipt.keys)))
+    unfinished = any(not record.in_work(root).complete for root, record in zip(roots, records, strict=True))
+    missing = chosen.add_named(request)
+    missing += chosen.add_tracks(request.tracks)
+    if request.same_person:
+        missing += chosen.add_people(request.same_person, _relations(roots, records, strict=True))
+    if missing and not done and not (unfinished and len(ledger)):
+        if near := _same_file_name(ledger, request.sources):
+            raise UserError(
+                f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; did you mean "
+                + " or ".join(f"--source {shlex.quote(key)}" for key in near)
+                + "?"
+            )
+        of_tracks = "clip_id, track, " if request.tracks else ""
+        query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
+        raise UserError(
+            f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
+            f'{roots[0]} "{query}"'
+        )
+    chosen.add_duplicates()
+    chosen.add_copies(_relations(roots, records, strict=False))
+    rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
+    rows = rows.filter(pa.array(chosen.why != ""))
+    others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
+    found = []
+    for number, root in enumerate(roots):
+        own = pc.field("root") == number
+        listed = named.filter(own)
+        sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
+        tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
+        found.append(Found(root, rows.filter(own), len(others.filter(own)), tracks, bool(len(beside.filter(own)))))
+    return Findings(
+        request, tuple(found), chosen.keys(request) | {key for receipt in done for key in receipt.keys}, done
+    )
+
+
+def take_down(findings: Findings, reason: str) -> dict[Path, str]:
+    """Remove what was found, one dataset after the other. Returns the receipt of each. Use it within :func:`reserved`.
+
+    Interrupted, it leaves each dataset as it was or as it will be, and the same request goes on. Raises :class:`UserError` if
+    a dataset is damaged or cannot be written.
+    """
+    request = findings.request.digest
+    # Groups that go as a whole keep their names, so that an interrupted request still finds all their clips.
+    alone = (each.rows.filter(pc.field("why") != "same person") for each in findings.found)
+    gone = {clip for rows in alone for clip in track_of(rows).to_pylist()}
+    for each in findings.found:
+        rename_groups(each.root, gone)
+    written = {}
+    for each in findings.found:
+        receipt = Receipt(
+            when=_now(),
+            reason=reason,
+            request=request,
+            clips=each.clips,
+            samples=each.samples,
+            files=(),
+            keys=tuple(sorted(findings.keys)),
+        )
+        remove_strays(each.root)
+        if len(each.rows):
+            receipt = remove_clips(each.root, each.rows, receipt)
+        elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
+            write_receipt(each.root, receipt)
+        else:
+            continue
+        written[each.root] = f"{RECEIPTS_FOLDER}/{receipt.name}"
+    for each in findings.found:
+        _update_card(each.root)
+    return written
+
+
+def _update_card(root: Path) -> None:
+    record = DatasetRecord.load(root)
+    try:
+        if record.complete:
+            update_card(root, record)
+    except UserError as error:  # damage in other parts must not stop a takedown
+        logger.warning("the card of %s was not updated: %s", root, error)
+
+
+def _now() -> str:
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+class _Choice:
+    """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
+
+    def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
+        self._ledger = ledger
+        self.why = np.full(len(ledger), "", dtype=object)
+        self._taken_before = taken_before.rows(ledger)
+        self.why[self._taken_before] = "taken down"
+
+    def add_named(self, request: Request) -> list[str]:
+        """Choose what the request names. Returns the names that nothing has."""
+        missing = []
+        for kind, names, columns in (
+            ("source", request.sources, ("source_key", "path")),
+            ("person", request.persons, ("person_id",)),
+            ("licence", request.licences, ("licence",)),
+        ):
+            for name in names:
+                rows = np.zeros(len(self._ledger), bool)
+                for column in columns:
+                    rows |= _equal(self._ledger[column], name)
+                if kind != "licence":
+                    rows |= _equal(_qualified(self._ledger, columns[0]), name)
+                if kind == "source":
+                    rows |= self._same_bytes(rows)
+                self._add(rows, kind)
+                if kind == "person":
+                    maybe = _equal(self._ledger["may_show"], name) | _equal(_qualified(self._ledger, "may_show"), name)
+                    self._add(maybe, "may show the person")
+                    rows |= maybe
+                if not rows.any():
+                    missing.append(f"the {kind} {name!r}")
+        return missing
+
+    def add_tracks(self, samples: Sequence[str]) -> list[str]:
+        """Choose the tracks of ``samples``, or their clips if they have none. Returns those samples that nothing has."""
+        missing, tracks = [], track_of(self._ledger)
+        for name in samples:
+            named = _equal(self._ledger["clip_id"], name) | _equal(self._ledger["track"], name)
+            self._add(_sharing(tracks, named), "track")
+            if not named.any():
+                missing.append(f"the sample {name!r}")
+        return missing
+
+    def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
+        """Choose all clips that may show the people of ``clips``. Returns those clips that nothing has."""
+        missing = []
+        groups = self._of_relations("person_group", relations)
+        for name in clips:
+            named = _equal(self._ledger["clip_id"], name) | _equal(self._ledger["source_key"], name)
+            of_people = groups.filter(pa.array(named)).drop_null().unique()
+            rows = named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False)
+            self._add(self._same_bytes(rows), "same person")  # a track or piece without a sample has no group
+            if not len(of_people):
+                missing.append(f"a sample of the clip {name!r}")
+        return missing
+
+    def add_duplicates(self) -> None:
+        """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
+        unnamed = pc.is_null(pc.coalesce(_qualified(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
+        duplicate = pc.is_valid(_qualified(self._ledger, "duplicate_of")).to_numpy()
+        self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
+
+    def add_copies(self, relations: Sequence[pa.Table]) -> None:
+        """Choose the copies of what is chosen, unless it is chosen for its licence alone."""
+        best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
+        chosen = best.filter(pa.array((self.why != "") & (self.why != "licence"))).unique()
+        self._add(pc.is_in(best, chosen).to_numpy(zero_copy_only=False), "copy")
+
+    def keys(self, request: Request) -> frozenset[str]:
+        """By what the chosen clips are recognised if they come again."""
+        sources = _qualified(self._ledger, "source_key")
+        found = {key_of("licence", name) for name in request.licences}
+        datasets = self._ledger["dataset"].unique().drop_null().to_pylist()
+        for kind, names in (("source", request.sources), ("person", request.persons)):
+            for name in names:
+                found |= {key_of(kind, qualified) for qualified in (name, *(f"{each}/{name}" for each in datasets))}
+        # Of a source that stays in part, only these clips are recognised.
+        gone = (self.why != "") & (self.why != "licence")
+        whole = self._of_whole_sources()
+        paths = self._ledger["path"].filter(pa.array(self.why != "")).unique().drop_null()
+        found |= {file_key(path) for path in paths.to_pylist()}
+        found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
+        # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
+        alone = self._single_tracks()
+        found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
+        found |= {key_of("closed", name) for name in sources.filter(pa.array(self._closed())).unique().to_pylist()}
+        clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
+        return frozenset(found | {key_of("clip", clip) for clip in clips})
+
+    def other_tracks(self) -> pa.Table:
+        """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
+        stay = self._closed() & (self.why == "") & _kept(self._ledger)
+        rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
+        return rows.group_by(rows.column_names).aggregate([])
+
+    def of_named_sources(self) -> pa.Table:
+        """All rows of the sources that were named, or that lose a track."""
+        return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
+
+    def staying_beside(self) -> pa.Table:
+        """The rows of the samples that stay in sources from which a person goes."""
+        losing = self._same_bytes((self.why != "") & (self.why != "licence"))
+        return self._ledger.filter(pa.array(losing & (self.why == "") & _kept(self._ledger)))
+
+    def _single_tracks(self) -> npt.NDArray[np.bool_]:
+        """The rows that go for their track, not for their clip. Those that went before have their keys already."""
+        of_track = pc.is_valid(self._ledger["track"]).to_numpy()
+        return np.asarray(of_track & (self._taken_before | (self.why == "track") | (self.why == "copy")), bool)
+
+    def _closed(self) -> npt.NDArray[np.bool_]:
+        """The rows of files that lose a face without a name."""
+        return self._same_bytes((self.why == "track") | (self._single_tracks() & ~self._taken_before))
+
+    def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
+        """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""
+        sources = _qualified(self._ledger, "source_key")
+        stays = sources.filter(pa.array(self.why == "")).unique()
+        return np.asarray((self.why != "licence") & ~pc.is_in(sources, stays).to_numpy(), bool)
+
+    def _add(self, rows: npt.NDArray[np.bool_], why: str) -> None:
+        self.why[rows & (self.why == "")] = why
+
+    def _same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """The rows of files with the same bytes as the sources of ``rows``."""
+        sources, originals = (_qualified(self._ledger, name) for name in ("source_key", "duplicate_of"))
+        original = pc.coalesce(originals, sources)
+        return np.asarray(pc.is_in(original, original.filter(pa.array(rows)).unique()).to_numpy(), bool)
+
+    def _of_relations(self, column: str, relations: Sequence[pa.Table]) -> pa.ChunkedArray:
+        """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
+        known = pa.concat_tables([RELATIONS.empty_table(), *relations])
+        return related(self._ledger, known)[column]
+
+
+def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
+    """A few source keys with the file name of one of ``names`` that is not a source's own."""
+    known = (ledger["source_key"], ledger["path"], _qualified(ledger, "source_key"))
+    files = {Path(name).name for name in names if not any(_equal(column, name).any() for column in known)}
+    keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
+    return [key for key in keys if key.rpartition("/")[2] in files][:5]
+
+
+def _relations(roots: Sequence[Path], records: Sequence[DatasetRecord], *, strict: bool) -> list[pa.Table]:
+    if strict:
+        return [read_relations(root, record) for root, record in zip(roots, records, strict=True)]
+    return [found for root in roots if (found := find_relations(root)) is not None]
+
+
+def _read_ledger(number: int, root: Path) -> pa.Table:
+    """What is needed of the ledger of ``root``, with the dataset's ``number`` as ``root``, and ``part``."""
+    tables = []
+    for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
+        try:
+            with pq.ParquetFile(source) as file:
+                table = file.read(columns=[name for name in _COLUMNS if name in file.schema_arrow.names])
+        except (pa.ArrowException, OSError) as error:
+            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
+        for name in _COLUMNS.keys() - set(table.column_names):
+            table = table.append_column(name, pa.nulls(len(table), pa.string()))
+        table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
+        part = int(path.stem.removeprefix("part-"))
+        tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
+    ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
+    return ledger.append_column("root", pa.array(np.full(len(ledger), number)))
+
+
+def _equal(column: pa.ChunkedArray, name: str) -> npt.NDArray[np.bool_]:
+    return np.asarray(pc.fill_null(pc.equal(column, name), False).to_numpy(), bool)
+
+
+def _qualified(ledger: pa.Table, column: str) -> pa.ChunkedArray:
+    """The names of a column, each with its dataset before it; null where there is none."""
+    return pc.binary_join_element_wise(
+        ledger["dataset"], pc.if_else(pc.equal(ledger[column], ""), None, ledger[column]), "/"
+    )
+
+
+def _sharing(ids: pa.Array, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+    """The rows that have the id of one of ``rows``."""
+    return np.asarray(pc.is_in(ids, ids.filter(pa.array(rows))).to_numpy(zero_copy_only=False), bool)
+
+
+def _kept(rows: pa.Table) -> npt.NDArray[np.bool_]:
+    return _equal(rows["outcome"], "kept")

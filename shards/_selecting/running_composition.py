@@ -1,0 +1,94 @@
+"""The :func:`composition` of a ledger that comes in batches, without holding the traits of all its samples."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from faceloom.shards import relations
+from faceloom.shards._format.receipts import KeptOut
+from faceloom.shards._selecting.composition import shares_of, sums_of
+from faceloom.shards._selecting.scratch_sql import Scratch
+from faceloom.shards._selecting.traits import (
+    IN_GROUP,
+    IN_SOURCE,
+    MAY_SHOW,
+    NAMED,
+    UNKNOWN,
+    language_measures,
+    samples_of,
+    unnamed_note,
+)
+from faceloom.shards.dataset import DatasetRecord
+
+# What `_people` of `_traits.py` computes in memory. Two joins or groupings in one statement would share the memory.
+_PEOPLE = f"""
+CREATE TABLE units AS
+    SELECT coalesce(person_group, source, '{UNKNOWN}') AS unit, person_group, name, named, seconds
+    FROM samples LEFT JOIN relations ON track = clip_id;
+DROP TABLE samples;
+DROP TABLE relations;
+CREATE TABLE names AS SELECT DISTINCT unit, name FROM units WHERE name IS NOT NULL;
+CREATE TABLE shared AS SELECT unit FROM names GROUP BY unit HAVING count(*) > 1;
+CREATE TABLE only_names AS SELECT unit, name AS only_name FROM names ANTI JOIN shared USING (unit);
+CREATE TABLE people AS
+    SELECT
+        CASE
+            WHEN named THEN '{NAMED}'
+            WHEN coalesce(name, only_name) IS NOT NULL THEN '{MAY_SHOW}'
+            WHEN person_group IS NOT NULL THEN '{IN_GROUP}'
+            ELSE '{IN_SOURCE}'
+        END AS known,
+        coalesce(name, only_name, known || ' ' || unit) AS person,
+        named,
+        seconds
+    FROM units LEFT JOIN only_names USING (unit);
+"""  # noqa: S608
+_SUMS = "SELECT {} AS name, count(*) AS samples, sum(seconds) AS seconds{} FROM people GROUP BY 1"
+_NAMED_SECONDS = ", sum(if(named, seconds, 0)) AS named_seconds"
+
+
+class RunningComposition:
+    """``measures`` are those that know languages."""
+
+    def __init__(self, root: Path, record: DatasetRecord, scratch: Scratch) -> None:
+        self._root, self._config, self._scratch = root, record.config, scratch
+        self.measures, self._notes = language_measures(root, record)
+        self._categories: list[str] = []
+        self._samples, self._seconds = 0, 0.0
+
+    def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
+        """Count whole fragments, of which nothing was taken down. ``values`` has their rows of ``measures``, by name."""
+        languages = [values[measure.name] for measure in self.measures]
+        samples = samples_of([batch], KeptOut(frozenset()), self._config, languages)
+        people = {"source": samples.source, "track": samples.track, "name": samples.name, "named": samples.named}
+        self._scratch.append("samples", pa.table({**people, "seconds": samples.seconds}))
+        for name, category in samples.categories.items():
+            self._scratch.append(f"by_{name}", sums_of(category, {"seconds": samples.seconds}))
+        self._categories = [*samples.categories]
+        self._samples += len(samples.seconds)
+        self._seconds += float(samples.seconds.sum())
+
+    def finish(self, top: int) -> dict[str, Any]:
+        """The result, after at least one batch. Raises :class:`UserError` if the relations cannot be read."""
+        scratch, columns = self._scratch, ["clip_id", "person_group"]
+        scratch.append("relations", relations.SCHEMA.empty_table().select(columns))
+        for rows in relations._batches(self._root, columns):
+            scratch.append("relations", rows)
+        (tracks,) = scratch.select("SELECT count(*) AS tracks FROM (SELECT DISTINCT track FROM samples)")
+        scratch.run(_PEOPLE)
+        queries = {"person": _SUMS.format("person", _NAMED_SECONDS)} | {
+            name: f"SELECT name, sum(samples)::BIGINT AS samples, sum(seconds) AS seconds FROM by_{name} GROUP BY 1"  # noqa: S608
+            for name in self._categories
+        }
+        known = shares_of(scratch.select(_SUMS.format("known", "")), self._seconds, 4)["values"]
+        unnamed = [unnamed_note(self._root)] if any(each["name"] == IN_SOURCE for each in known) else []
+        return {
+            "samples": self._samples,
+            "seconds": round(self._seconds, 3),
+            "tracks": tracks["tracks"][0].as_py(),
+            "known": known,
+            "categories": {name: shares_of(scratch.select(each), self._seconds, top) for name, each in queries.items()},
+            "notes": [*unnamed, *self._notes],
+        }

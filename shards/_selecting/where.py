@@ -1,0 +1,50 @@
+"""``--where``: SQL conditions on the columns of the ledger, and on those that are stored beside it."""
+
+from functools import cache
+from pathlib import Path
+
+import duckdb
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards import relations
+from faceloom.shards._format import captions
+from faceloom.shards._format.measures import mentions, read_values, usable_measures, with_values
+from faceloom.shards._selecting.closed_sql import closed_database
+from faceloom.shards.dataset import DatasetRecord
+
+
+def meeting(root: Path, base: DatasetRecord, rows: pa.Table, where: str) -> npt.NDArray[np.bool_]:
+    """Which of these ``rows`` of the ledger of ``root`` meet the condition.
+
+    Raises :class:`UserError` if it is not valid, or reads columns that are not complete.
+    """
+    if mentions(where, relations.COLUMNS):
+        rows = relations.related(rows, relations.read_relations(root, base))
+    if mentions(where, captions.COLUMNS):
+        said = (captions.read_captions(root, part) for part in range(base.manifest.blocks))
+        cells = [dict(zip(captions.SCHEMA.names, (clip, *one), strict=True)) for of in said for clip, one in of.items()]
+        rows = with_values(rows, pa.Table.from_pylist(cells, captions.SCHEMA))
+    for record in usable_measures(root, base, where):
+        rows = with_values(rows, read_values(root, record))
+    try:
+        with closed_database({"ledger": rows}) as connection:
+            clips = connection.sql(f"SELECT clip_id FROM ledger WHERE (\n{where}\n)").fetchnumpy()["clip_id"]  # noqa: S608
+    except (duckdb.Error, KeyError) as error:
+        raise UserError(f"--where {where}: {error}") from None
+    return np.asarray(pc.is_in(rows["clip_id"], pa.array(clips.tolist(), pa.string())).to_numpy(), bool)
+
+
+def identifier(column: str) -> str:
+    """A column's name of letters, digits and ``_``, with quotes if SQL needs them."""
+    return column if column.isascii() and column.isidentifier() and column not in _keywords() else f'"{column}"'
+
+
+@cache
+def _keywords() -> frozenset[str]:
+    with duckdb.connect() as connection:
+        found = connection.sql("SELECT keyword_name FROM duckdb_keywords() WHERE keyword_category != 'unreserved'")
+        return frozenset(name for (name,) in found.fetchall())
