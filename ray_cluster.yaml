@@ -8,7 +8,7 @@
 #   ray dashboard ray_cluster.yaml              http://localhost:8265, also the address for `ray job submit`, through ssh
 #   ray down ray_cluster.yaml                   stops everything; nodes cost money until they are stopped
 #
-# docs/cluster.md describes all steps: what the AWS account needs, where footage and output must lie, how to submit a run,
+# docs/guides/cluster.md describes all steps: what the AWS account needs, where footage and output must lie, how to submit a run,
 # and how spot nodes affect it. The tests start its nodes in a simulated AWS. We have not used the real one.
 
 cluster_name: faceloom
@@ -31,7 +31,7 @@ provider:
   cache_stopped_nodes: false
   # The launcher makes a security group that is open within the cluster, and to the world only for ssh. Keep it that way:
   # anyone who reaches Ray's ports (6379, 8265, 10001 and those of the workers) can run code on every node. See
-  # docs/security.md.
+  # docs/design/security.md.
   #
   # GCP:   set type: gcp, region, availability_zone and project_id. In node_config, use machineType and guestAccelerators
   #        instead of InstanceType, and scheduling: [{provisioningModel: SPOT}] instead of InstanceMarketOptions.
@@ -73,7 +73,7 @@ available_node_types:
           Ebs: {VolumeSize: 200, VolumeType: gp3}
       # Spot nodes cost a third of the price. If a node is taken away, the clips that it was processing are redone elsewhere.
       InstanceMarketOptions: {MarketType: spot}
-      # For footage and output on S3, first create this profile as docs/cluster.md shows.
+      # For footage and output on S3, first create this profile as docs/guides/cluster.md shows.
       # IamInstanceProfile: {Name: faceloom-worker}
 
   gpu:

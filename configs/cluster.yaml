@@ -1,4 +1,4 @@
-# For a cluster of CPU nodes and GPU nodes, such as the one in ray_cluster.yaml. docs/cluster.md says how to start it.
+# For a cluster of CPU nodes and GPU nodes, such as the one in ray_cluster.yaml. docs/guides/cluster.md says how to start it.
 # All other settings have their defaults. Take the numbers as a starting point: we have not measured them on GPUs.
 curate:
   flow:

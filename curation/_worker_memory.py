@@ -1,4 +1,4 @@
-"""The memory to allow for a worker when pools are sized. docs/building.md has the measurements."""
+"""The memory to allow for a worker when pools are sized. docs/guides/building.md has the measurements."""
 
 from faceloom.curation.config import CurationConfig, FacePoolConfig, own_measures
 from faceloom.curation.footage.video import KEPT_MIB

@@ -86,7 +86,7 @@ def repack(
     ``repacked_from`` where the new dataset came from and how.
 
     ``max_per_person``, ``max_per_source`` and ``take`` are amounts such as ``"10min"`` or ``"200samples"``. They choose among
-    the clips that meet ``where``, by ``seed`` and before any are held out; see ``docs/composition.md``.
+    the clips that meet ``where``, by ``seed`` and before any are held out; see ``docs/guides/composition.md``.
 
     ``hold_out_people`` is about the share of the samples that go to a second dataset, ``OUT-held-out``. The two share no
     person, source or copy, as far as ``faceloom copies`` could tell.

@@ -1,7 +1,7 @@
 """What a sample contains: the layer, type and shape of every field, and its encoding in a shard.
 
 A field's name is its file extension in the tar (``<clip_id>.landmarks.u16.npy``). The table below fixes the order of a
-sample's members. To add a field, add a row. ``docs/format.md`` states units and coordinate frames.
+sample's members. To add a field, add a row. ``docs/reference/format.md`` states units and coordinate frames.
 
 A layer is a group of fields with its own tars. Encoding again with another model makes another layer of the same kind,
 whose name continues after a hyphen: ``latents``, ``latents-fp32``. Flow and face tokens are fields of the base, but

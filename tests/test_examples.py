@@ -59,6 +59,6 @@ def test_no_example_goes_untested() -> None:
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)
 def test_a_page_shows_the_example_as_it_is(path: Path) -> None:
     shown = [
-        page for page in (ROOT / "docs").glob("*.md") if f"```python\n{path.read_text()}```" in page.read_text("utf-8")
+        page for page in (ROOT / "docs").rglob("*.md") if f"```python\n{path.read_text()}```" in page.read_text("utf-8")
     ]
     assert len(shown) == 1, f"show examples/{path.name} in one page of docs/"

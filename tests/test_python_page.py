@@ -1,10 +1,10 @@
-"""Every name that docs/python.md lists can be imported from the module next to it."""
+"""Every name that docs/reference/python.md lists can be imported from the module next to it."""
 
 import re
 from importlib import import_module
 from pathlib import Path
 
-PAGE = Path(__file__).parents[1] / "docs" / "python.md"
+PAGE = Path(__file__).parents[1] / "docs/reference/python.md"
 
 
 def test_every_name_on_the_page_imports():

@@ -1,4 +1,4 @@
-"""The promises of ``docs/security.md`` that no other test keeps, one or more tests each."""
+"""The promises of ``docs/design/security.md`` that no other test keeps, one or more tests each."""
 
 import ast
 import functools
@@ -340,7 +340,7 @@ def test_manifests_keep_odd_names_as_they_are(tmp_path):
 
 @pytest.mark.skipif(not (ROOT / "docs").is_dir(), reason="docs are part of the checkout only")
 def test_the_page_on_security_names_tests_that_exist_and_the_limits_that_are():
-    page = (ROOT / "docs" / "security.md").read_text("utf-8")
+    page = (ROOT / "docs/design/security.md").read_text("utf-8")
     rows = re.findall(r"^\| [^|]+ \| [^|]* \| ([^|]+) \|$", page, re.MULTILINE)[1:]
     named = [name for row in rows for name in re.findall(r"`([\w/]+\.py)`", row)]
     assert len(rows) >= 15

@@ -1,4 +1,4 @@
-"""What a measure is: one class that says all about some statistics of a window. docs/measures.md shows how to write one."""
+"""What a measure is: one class that says all about some statistics of a window. See docs/guides/measures.md."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass

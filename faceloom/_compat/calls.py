@@ -1,7 +1,7 @@
 """Lets programs call functions and classes as they did with commit ab3663c.
 
 :mod:`faceloom._compat.names` applies these tables to a module when it is imported. A call that is valid today keeps its
-meaning. docs/installing.md lists what could not be kept.
+meaning. docs/project/upgrading.md lists what could not be kept.
 """
 
 from collections.abc import Callable, Mapping

@@ -16,10 +16,10 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.drawing import STYLES
 
-_RULES_PAGE = Path(__file__).parents[2] / "docs" / "rules.md"
+_RULES_PAGE = Path(__file__).parents[2] / "docs/guides/filtering.md"
 _LANDMARKS = _RULES_PAGE.with_name("landmarks.md")
 _AUDIT = _RULES_PAGE.with_name("audit.md")
-_DATASETS = _RULES_PAGE.with_name("datasets.md")
+_DATASETS = _RULES_PAGE.with_name("footage.md")
 
 
 @pytest.mark.skipif(not _RULES_PAGE.exists(), reason="docs are part of the checkout only")
@@ -50,7 +50,7 @@ def test_the_table_of_settings_tells_what_re_deciding_does_with_each():
     said = {"threshold": "thresholds", "measurement": "the s", "nothing": "nothing", "sample": "decide no clip"}
     for setting in leaves(values(CurationConfig())):
         told = next((row[1] for row in rows if any(fnmatch(setting, n) for n in re.findall("`([^`]+)`", row[0]))), "")
-        assert told.startswith(said[effect_of(setting).kind]), f"docs/audit.md misplaces {setting}"
+        assert told.startswith(said[effect_of(setting).kind]), f"docs/guides/audit.md misplaces {setting}"
 
 
 @pytest.mark.skipif(not _AUDIT.exists(), reason="docs are part of the checkout only")

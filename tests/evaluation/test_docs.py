@@ -7,7 +7,7 @@ import pytest
 
 from faceloom.evaluation.metrics import METRICS
 
-_DOCS = Path(__file__).parents[2] / "docs" / "evaluation.md"
+_DOCS = Path(__file__).parents[2] / "docs/guides/evaluation.md"
 
 pytestmark = pytest.mark.skipif(not _DOCS.exists(), reason="docs are part of the checkout only")
 

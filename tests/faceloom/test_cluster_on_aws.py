@@ -114,7 +114,7 @@ def test_the_head_may_start_every_node_with_the_role_that_ray_gives_it(after_ray
 def test_nodes_with_the_profile_for_s3_start_after_the_commands_in_the_docs(after_ray_up: dict[str, Any]) -> None:
     profiles = re.findall(r"^ *# IamInstanceProfile: (.*)$", TEXT, re.MULTILINE)
     assert len(profiles) == len(WORKERS)
-    docs = (ROOT / "docs/cluster.md").read_text("utf-8").replace("\\\n", "")
+    docs = (ROOT / "docs/guides/cluster.md").read_text("utf-8").replace("\\\n", "")
     *before, last = re.findall(r"^aws iam (.*)$", docs, re.MULTILINE)
     for line in before:
         aws_iam(line)

@@ -95,7 +95,7 @@ def test_a_machine_without_a_folder_for_models_still_gets_its_report(run, monkey
 
 
 def test_commands_that_get_models_are_those_of_the_docs():
-    pages = "".join(page.read_text("utf-8") for page in (ROOT / "docs").glob("*.md"))
+    pages = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
     commands = [state.get for state in doctor._model_states() if state.get.startswith("hf download")]
     assert commands
     assert [command for command in commands if command not in pages] == []

@@ -11,7 +11,7 @@ import pytest
 from faceloom.runtime.metrics import METRICS, RunMetrics
 from faceloom.runtime.progress import Oldest, Progress
 
-DASHBOARD: dict[str, Any] = json.loads((Path(__file__).parents[2] / "docs" / "grafana.json").read_text())
+DASHBOARD: dict[str, Any] = json.loads((Path(__file__).parents[2] / "docs/guides/grafana.json").read_text())
 EXPRESSIONS = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
 
 

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 
 def test_the_packages_are_those_that_make_installs_and_the_docs_name():
     assert f"\nDEBIAN_PACKAGES := {DEBIAN_PACKAGES}\n" in (ROOT / "Makefile").read_text("utf-8")
-    assert f"\napt-get install {DEBIAN_PACKAGES}\n" in (ROOT / "docs" / "installing.md").read_text("utf-8")
+    assert f"\napt-get install {DEBIAN_PACKAGES}\n" in (ROOT / "docs/start/installing.md").read_text("utf-8")
 
 
 @pytest.mark.parametrize("library", ["libGL.so.1", "libgthread-2.0.so.0"])

@@ -14,7 +14,7 @@ NOT_KEPT = {
     "ab3663c": {"animation.animate.Animator.__call__", "curation.demo.DemoClip", "training.heartbeat.Beat.overdue"},
     "610a4ae": set(),
 }
-"""The releases contradict each other here. docs/installing.md has the upgrade steps."""
+"""The releases contradict each other here. docs/project/upgrading.md has the upgrade steps."""
 
 
 def binds(then, now, renamed):

@@ -1,4 +1,4 @@
-"""A trainer that only reads datasets needs the packages that docs/installing.md names for it, and no other."""
+"""A trainer that only reads datasets needs the packages that docs/start/installing.md names for it, and no other."""
 
 import json
 import re
@@ -45,7 +45,9 @@ with Loader([dataset], plan, global_batch=2, rank=0, world=1, consumed=0) as loa
 
 def named_in_docs() -> set[str]:
     """The packages of the command that installs what reading takes."""
-    command = re.search(r"^pip install (torch .*)$", (ROOT / "docs" / "installing.md").read_text("utf-8"), re.MULTILINE)
+    command = re.search(
+        r"^pip install (torch .*)$", (ROOT / "docs/start/installing.md").read_text("utf-8"), re.MULTILINE
+    )
     assert command is not None
     return {canonicalize_name(name) for name in command[1].split()}
 

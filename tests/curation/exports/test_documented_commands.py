@@ -3,7 +3,7 @@
 from itertools import pairwise
 from pathlib import Path
 
-PAGE = Path(__file__).parents[3] / "docs" / "other-trainers.md"
+PAGE = Path(__file__).parents[3] / "docs/guides/other-trainers.md"
 
 
 def commands(script):

@@ -17,7 +17,7 @@ from faceloom.errors import UserError
 from tests.conftest import Run
 from tests.curation.manifest.adapters.trees import make
 
-DOCS = Path(__file__).parents[3] / "docs" / "datasets.md"
+DOCS = Path(__file__).parents[3] / "docs/guides/footage.md"
 
 
 @pytest.fixture
@@ -218,7 +218,7 @@ def test_a_wrong_name_is_answered_with_the_datasets_there_are(run: Run) -> None:
 def test_a_row_of_the_table_and_a_module_make_a_dataset(
     tmp_path: Path, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The adapter is the one that docs/datasets.md shows."""
+    """The adapter is the one that docs/guides/footage.md shows."""
     example = DOCS.read_text("utf-8").split("## Another dataset")[1].split("```python\n")[1].split("```")[0]
     (tmp_path / "adapter_of_mine.py").write_text(
         "from pathlib import Path, PurePosixPath\n"
