@@ -5,8 +5,10 @@
 
 from pathlib import Path
 
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.measure.sound import SoundConfig
+from faceloom.curation.rules.table import first_failure
 from faceloom.shards.dataset import ledger_path
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
@@ -35,19 +37,17 @@ def is_judged_later(sound: SoundConfig) -> bool:
     return sound.own_turns and not has_limits(sound)
 
 
-def unfit_audio(dataset: Path, part: int, sound: SoundConfig) -> dict[str, str]:
+def unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
     """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
+    sound = config.sound
     if not is_judged_later(sound):
         return {}
-    limits, found = audio_limits(sound), {}
+    limited = config.model_copy(update={"sound": sound.model_copy(update=audio_limits(sound))})
+    # The table skips every rule but those of the audio, because only their statistics are read.
     (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *sound.statistics])
+    found = {}
     for row in table.to_pylist():
-        for limit in sound.limits:
-            value, threshold = row.get(limit.statistic), limits.get(limit.setting)
-            if value is None or threshold is None:
-                continue
-            value = abs(value) if limit.absolute else value
-            if value > threshold if limit.at_most else value < threshold:
-                found[row["clip_id"]] = _REASONS[limit.rule]
-                break
+        measured = {name: row[name] for name in sound.statistics if row.get(name) is not None}
+        if measured and (broken := first_failure(measured, limited)):
+            found[row["clip_id"]] = _REASONS[broken.rule]
     return found

@@ -106,13 +106,13 @@ class ExportPlan:
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
         """The kept clips of each part that is not done. Raises :class:`UserError` if the dataset is damaged."""
-        sound = recorded_config(DatasetRecord.load(self.dataset).config).sound
+        config = recorded_config(DatasetRecord.load(self.dataset).config)
         for part in range(self.parts):
             if part not in self.done:
                 only = None if self.chosen is None else self.chosen[part]
                 clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
                 if self.target.hears:
-                    reasons = unfit_audio(self.dataset, part, sound)
+                    reasons = unfit_audio(self.dataset, part, config)
                     alone = not self.record.other_voices
                     reasons |= shared_audio(self.dataset, part) if alone else {}
                     clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
