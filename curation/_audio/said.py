@@ -5,6 +5,8 @@ import math
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+TRANSCRIPT = "transcript"
+"""The name of the measure that finds the words."""
 LANGUAGE_COLUMN, WORDS_COLUMN = "transcript_language", "transcript_words"
 _SLACK_S = 0.25
 """How far a span may reach beyond what was transcribed: less than most words last."""

@@ -4,6 +4,7 @@ import shlex
 from collections.abc import Iterator
 
 from faceloom.curation._audio import roles as _roles
+from faceloom.curation._audio.said import TRANSCRIPT
 from faceloom.curation.config import recorded_config
 from faceloom.curation.exports._audio_rules import is_judged_later
 from faceloom.curation.exports.plan import ExportPlan
@@ -18,11 +19,11 @@ def audio_notes(plan: ExportPlan, clips: int, with_words: int) -> Iterator[str]:
         return
     config = recorded_config(DatasetRecord.load(plan.dataset).config)
     if plan.target.speech is not None and with_words < clips:
-        if "transcript" in config.measures or find_measure(plan.dataset, "transcript") is not None:
+        if TRANSCRIPT in config.measures or find_measure(plan.dataset, TRANSCRIPT) is not None:
             why = "their speech could not be made out, or was not transcribed when they were cut"
             why = f"they have another voice, {why}" if plan.record.other_voices else why
         else:
-            command = f"faceloom measure {shlex.quote(str(plan.dataset))} --measure transcript"
+            command = f"faceloom measure {shlex.quote(str(plan.dataset))} --measure {TRANSCRIPT}"
             why = f"run `{command}`, then export to a new folder"
         yield f"note: no words in {clips - with_words} of {counted(clips, 'prompt')}; {why}"
     sound, unchecked = config.sound, []

@@ -5,13 +5,12 @@ import unicodedata
 from collections.abc import Collection
 from pathlib import Path
 
-from faceloom.curation._audio.said import LANGUAGE_COLUMN, WORDS_COLUMN, Transcript, Word
+from faceloom.curation._audio.said import LANGUAGE_COLUMN, TRANSCRIPT, WORDS_COLUMN, Transcript, Word
 from faceloom.curation._measured import measured_rows
 from faceloom.errors import UserError
 
 __all__ = ["Transcript", "Word", "prompt", "tells_speech", "transcripts"]
 
-_MEASURE = "transcript"
 _CODES = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
     "bo:Tibetan br:Breton bs:Bosnian ca:Catalan cs:Czech cy:Welsh da:Danish de:German el:Greek en:English "
@@ -39,13 +38,13 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
     """
     wanted, found = set(clip_ids), {}
-    for row in measured_rows(dataset, part, _MEASURE, [WORDS_COLUMN, LANGUAGE_COLUMN]):
+    for row in measured_rows(dataset, part, TRANSCRIPT, [WORDS_COLUMN, LANGUAGE_COLUMN]):
         if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
             try:
                 found[row["clip_id"]] = Transcript.from_json(row.get(LANGUAGE_COLUMN) or "", row[WORDS_COLUMN])
             except (ValueError, TypeError) as error:
                 raise UserError(
-                    f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure {_MEASURE} writes it ({error})"
+                    f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure writes it ({error})"
                 ) from None
     return found
 

@@ -1,4 +1,7 @@
-"""Transcribes a build that began without a trainer, once it is exported for a model whose prompts quote speech."""
+"""When a build runs ``faceloom measure --measure transcript`` for the user, and with which settings.
+
+It does so if it began without transcripts, once it is exported for a model whose prompts quote speech.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -8,14 +11,14 @@ from rich.console import Console
 
 from faceloom.building._request import Request
 from faceloom.config import load
-from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation.config import CurationConfig, own_measures, with_measures
+from faceloom.curation._audio.said import TRANSCRIPT, WORDS_COLUMN
+from faceloom.curation.adding._columns.api import carry_out
+from faceloom.curation.adding._columns.plan import measuring_config, plan_measures
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports.targets import target_of
 from faceloom.errors import UserError
 from faceloom.shards._format.measures import MeasureRecord, find_measure
 from faceloom.shards.dataset import DatasetRecord
-
-_MEASURE = "transcript"
 
 
 @dataclass(frozen=True)
@@ -33,14 +36,14 @@ class LateTranscripts:
     def split_off(cls, request: Request) -> tuple[Request, "LateTranscripts | None"]:
         """The request for curation, which would refuse settings of a measure that it began without, and what is left."""
         begun = request.begun_with()
-        if begun is None or _MEASURE in begun.get("measures", {}):
+        if begun is None or TRANSCRIPT in begun.get("measures", {}):
             return request, None
         needed = request.target is not None and target_of(request.target, None).speech is not None
         if not needed and _stored(request.dataset) is None:
             return request, None
-        own = [each for each in request.overrides if each.strip().startswith(f"measures.{_MEASURE}.")]
+        own = [each for each in request.overrides if each.strip().startswith(f"measures.{TRANSCRIPT}.")]
         others = [each for each in request.overrides if each not in own]
-        measures = [each for each in request.measures if each != _MEASURE]
+        measures = [each for each in request.measures if each != TRANSCRIPT]
         return replace(request, overrides=others, measures=measures), cls(request.dataset, own, needed)
 
     def check(self, config: CurationConfig) -> None:
@@ -53,21 +56,17 @@ class LateTranscripts:
 
         Raises :class:`UserError`; if the words are not needed, it only says what went wrong.
         """
-        from faceloom.curation.adding._columns.api import carry_out
-        from faceloom.curation.adding._columns.plan import plan_measure
-
         before = _stored(self.dataset)
         whole = before is not None and not before.shortfall(DatasetRecord.load(self.dataset))
         if whole and not self.overrides:
             return
         try:
-            config = self._settings(config)
-            plan = plan_measure(self.dataset, config, own_measures(config)[0], replace=False)
+            plans = plan_measures(self.dataset, self._settings(config))
             if not whole:
                 console.print("transcribing the samples, so that prompts get their words", highlight=False)
-                carry_out([plan], console, address)
+                carry_out(plans, console, address)
         except UserError as error:  # `build` has no option --replace
-            again = f"run: faceloom measure {self.dataset} --measure {_MEASURE} --replace"
+            again = f"run: faceloom measure {self.dataset} --measure {TRANSCRIPT} --replace"
             told = str(error).replace("add --replace", again)
             if self.needed:
                 raise UserError(told) from None
@@ -77,12 +76,12 @@ class LateTranscripts:
         """Samples that are added get the model and language of the earlier ones."""
         before = _stored(self.dataset)
         stored = {} if before is None or before.declaration is None else before.declaration["settings"]
-        given = load(CurationConfig, None, self.overrides, defaults=[{"measures": {_MEASURE: stored}}])
-        return with_measures(CurationConfig(measures=given.measures, run=config.run, storage=config.storage), [])
+        given = load(CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT: stored}}])
+        return measuring_config(config.model_copy(update={"measures": given.measures}))
 
 
 def _stored(dataset: Path) -> MeasureRecord | None:
     """None also for a table or a user's measure of that name."""
-    record = find_measure(dataset, _MEASURE)
+    record = find_measure(dataset, TRANSCRIPT)
     ours = record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
     return record if ours else None

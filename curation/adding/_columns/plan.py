@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.config import differences, leaves, load
+from faceloom.curation._audio.said import TRANSCRIPT
 from faceloom.curation._worker_memory import face_pool, worker_gib
 from faceloom.curation.adding._columns.names import taken_names
 from faceloom.curation.adding.plan import _fitting
@@ -51,7 +52,7 @@ class MeasurePlan:
     @property
     def skips_other_voices(self) -> bool:
         """Whether samples with another voice get no values: their words would be taken for the person's."""
-        return self.record.name == "transcript"
+        return self.record.name == TRANSCRIPT
 
     def pool_size(self, resources: Mapping[str, float]) -> int:
         """How many workers fit into a cluster with ``resources``. Raises :class:`UserError` if none does."""
@@ -74,9 +75,17 @@ def prepare(
             raise UserError(
                 f"--set {override} has no effect on `faceloom measure`, which reads: {', '.join(_SETTINGS)}"
             )
+    return plan_measures(dataset, measuring_config(config, measures), replace=replace)
+
+
+def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()) -> CurationConfig:
+    """The settings of ``config`` that apply, with its measures and these. Raises :class:`UserError` if one is not valid."""
     # Only these, so that no network of curation counts towards a worker's memory.
-    config = CurationConfig(measures=config.measures, run=config.run, storage=config.storage)
-    config = with_measures(config, measures)
+    return with_measures(CurationConfig(measures=config.measures, run=config.run, storage=config.storage), measures)
+
+
+def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
+    """A plan for each measure of a :func:`measuring_config`. Raises like :func:`plan_measure`."""
     return [plan_measure(dataset, config, own, replace=replace) for own in own_measures(config)]
 
 
