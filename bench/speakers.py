@@ -47,7 +47,7 @@ from scipy.io import wavfile
 
 from bench.speakers_small import shrunk
 from bench.sync import Video, read
-from faceloom.building._request import Request
+from faceloom.building._recipe import Recipe
 from faceloom.config import load
 from faceloom.curation._audio.lip_sync import LipSync
 from faceloom.curation._audio.roles import LISTENING_COLUMN, MOST_OVERLAP_S, OVERLAP_COLUMN, other_voice
@@ -221,8 +221,7 @@ def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Count
 def passing(kind: str, made: Iterable[Mixture], finder: SpeechFinder) -> Iterator[tuple[bool, bool]]:
     """For each window in a person's own turn, whether it passes the rules of `build`, and the same by the whole shot."""
     with tempfile.TemporaryDirectory() as folder:
-        request, file = Request(Path(folder), Path(folder), "ltx2"), Path(folder) / "sound.wav"
-        config = request.settings(request.target_settings())
+        config, file = Recipe("ltx2").settings(), Path(folder) / "sound.wav"
         tools = SoundTools(finder, LipSync.read())
         by_turn, by_shot = (
             Ready(config.sound.model_copy(update={"own_turns": each}).using(tools)) for each in (True, False)

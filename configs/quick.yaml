@@ -1,4 +1,4 @@
-# Settings that save CPU time and change the stored bytes a little. `faceloom build` uses them, but for the flow only on
+# Settings that save CPU time and change the stored bytes a little. build.yaml extends them; a build takes this flow only on
 # machines without a GPU. bench/README.md says what they save and what they cost in quality.
 curate:
   census:

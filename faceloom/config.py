@@ -253,6 +253,11 @@ def _packaged() -> dict[str, Path]:
     return {file.stem: file for file in _packaged_folder().glob("*.yaml")}
 
 
+def _packaged_settings(name: str, part: str) -> dict[str, Any]:
+    """The tree that the packaged config ``name`` has for the command ``part``, with what it extends. It is not validated."""
+    return _read_settings(_packaged()[name], part)[0]
+
+
 def _read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[str, Any]]:
     """The settings in a file, or in its part ``part``, and a copy of those that a user has written."""
     tree = _read_yaml(path)

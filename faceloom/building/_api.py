@@ -2,16 +2,25 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, overload
 
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
 from faceloom.building._run import Build
 from faceloom.curation.measure.base import Measure
+from faceloom.errors import UserError
 from faceloom.runtime._calls import calling, expanded, overrides_of
 from faceloom.shards._selecting.selection import selection_of
 from faceloom.storage.location import local_path
 
+if TYPE_CHECKING:
+    from faceloom.curation.budget import Budget
 
+
+@overload
+def build(footage: str | Path, out: str | Path, *, sample: None = None, **options: Any) -> BuildResult: ...
+@overload
+def build(footage: str | Path, out: str | Path, *, sample: int, **options: Any) -> "Budget": ...
 def build(
     footage: str | Path,
     out: str | Path,
@@ -31,8 +40,10 @@ def build(
     take: str | None = None,
     seed: int | None = None,
     other_voices: bool = False,
+    limit: int | None = None,
+    sample: int | None = None,
     quiet: bool = False,
-) -> BuildResult:
+) -> "BuildResult | Budget":
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
 
     ``footage`` is a video, a folder, a list of clips or a manifest, local or remote. Without ``target``, the samples have
@@ -45,10 +56,17 @@ def build(
     ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
     chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
 
+    ``limit`` builds only the first so many clips of ``footage``; a later call without it goes on with the rest. ``sample``
+    builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
+    ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
+
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
     the remedy.
     """
+    for name, given, least in (("limit", limit, 1), ("sample", sample, 2)):
+        if given is not None and (type(given) is not int or given < least):
+            raise UserError(f"{name}={given!r}: give a number of clips, at least {least}")
     request = Request(
         footage=expanded(footage),
         out=expanded(out),
@@ -60,10 +78,12 @@ def build(
         framing=framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
+        limit=limit,
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),
         columns=[f"{heading}={meaning}" for heading, meaning in (columns or {}).items()],
     )
     with calling(quiet) as console:
-        return Build(request, console).run()
+        job = Build(request, console)
+        return job.run() if sample is None else job.estimate(sample)

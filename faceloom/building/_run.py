@@ -10,13 +10,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from rich.console import Console
 from rich.text import Text
 
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
-from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings, transcript_settings
+from faceloom.building._hardware import Hardware, memory_note
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._transcripts import LateTranscripts
@@ -42,6 +43,7 @@ from faceloom.curation.preflight import (
 )
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
+from faceloom.host._plural import counted
 from faceloom.runtime import _foreseen, logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
@@ -52,6 +54,9 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
+
+if TYPE_CHECKING:
+    from faceloom.curation.budget import Budget
 
 _PLANNED_FILES = 1000
 """``--plan`` reads the lengths of this many files at most, so that it stays quick."""
@@ -65,8 +70,7 @@ class Build:
         self._request = request
         self._console = console
         self._begun = request.begun_with()
-        self._defaults = request.target_settings() if self._begun is None else self._begun
-        self._config = request.settings(self._defaults)
+        self._config = request.recipe.settings(begun=self._begun)
         self._options = request.export_options(self._config)
         if self._transcripts is not None:
             self._transcripts.check(self._config)
@@ -76,10 +80,30 @@ class Build:
 
     def show_plan(self) -> None:
         """Print what :meth:`run` would do. Writes no file and downloads no model."""
-        request = self._request
         with self._listed() as manifest:
-            plan, sizes = self._fitted(manifest, None)
-            table = plan_table(plan, _foreseen.resources(request.address), sizes)
+            self._print_plan(*self._fitted(manifest, None))
+
+    def estimate(self, clips: int) -> "Budget":
+        """Decide so many ``clips``, drawn from those that are left, and print the plan and what curating all will take.
+
+        A piece of a long video counts as a clip. Nothing of them stays in the output.
+        """
+        from faceloom.curation.budget import budget
+
+        with self._listed() as manifest:
+            fetch_large_models(self._config)
+            plan, sizes = self._connected(manifest, self._prepared(self._config, manifest))
+            self._print_plan(plan, sizes)
+            with progress_display(self._console, "deciding a sample") as report:
+                estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report).run())
+        self._console.print(estimated.table())
+        if self._request.target is not None:
+            self._say(["note: the estimate is for the dataset; the export takes more time and space"])
+        return estimated
+
+    def _print_plan(self, plan: CurationPlan, sizes: PoolSizes) -> None:
+        request = self._request
+        table = plan_table(plan, _foreseen.resources(request.address), sizes)
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
             shape += f"; {options.selection}" if options.selection else ""
@@ -92,7 +116,7 @@ class Build:
         """Do all that is not done yet, and print the yield."""
         request = self._request
         with self._listed() as manifest:
-            self._curate(manifest)
+            beyond_limit = self._curate(manifest)
             if self._transcripts is not None:
                 self._transcripts.add(self._config, self._console, request.address)
             from faceloom.curation.audit.page.page import write_page
@@ -110,6 +134,8 @@ class Build:
         voices = (
             [f"note: transcripts, and exports for models that train on audio, leave out {marked}"] if marked else []
         )
+        if beyond_limit:
+            following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
         self._say(["", *yield_lines(result, self._config), *voices, *of_export, f"next: {following}"])
         return result
 
@@ -135,9 +161,10 @@ class Build:
     def _prepared(
         self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
     ) -> CurationPlan:
+        request = self._request
         with self._console.status("reading the lengths of the clips"):
-            plan = _prepare(config, manifest, self._request.dataset, earlier=earlier, most_read=most_read)
-        return replace(plan, manifest=replace(plan.manifest, path=self._request.footage))
+            plan = _prepare(config, manifest, request.dataset, request.limit, earlier=earlier, most_read=most_read)
+        return replace(plan, manifest=replace(plan.manifest, path=request.footage))
 
     def _fitted(self, manifest: Path, earlier: CurationPlan | None) -> tuple[CurationPlan, PoolSizes]:
         """Choose the settings for the hardware, and say what they are.
@@ -147,8 +174,7 @@ class Build:
         address = self._request.address
         resources = _foreseen.resources(address)
         hardware, begun = Hardware.of_cluster(address), self._begun is not None
-        flow = {} if begun else flow_settings(self._config, hardware) | transcript_settings(self._config)
-        config = self._request.settings(self._defaults, flow, pool_settings(self._config, hardware))
+        config = self._request.recipe.settings(hardware, self._begun)
         plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
         sizes = pool_sizes(config.run, resources, config)
         self._say(choice_lines(plan.config, hardware, sizes, begun=begun))
@@ -157,24 +183,32 @@ class Build:
         self._say(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
 
-    def _curate(self, manifest: Path) -> None:
+    def _connected(self, manifest: Path, plan: CurationPlan) -> tuple[CurationPlan, PoolSizes]:
+        """Bring the models of ``plan`` here, join or start the cluster, and fit the plan to it."""
+        bring_to_node(weights(plan.config))
+        connect(self._request.address)
+        return self._fitted(manifest, plan)
+
+    def _curate(self, manifest: Path) -> int:
+        """Returns the number of listed clips that ``--limit`` leaves out."""
         request = self._request
         # Models come before Ray, so that one that cannot be had is reported at once.
         fetch_large_models(self._config)
         plan = self._prepared(self._config, manifest)
+        beyond_limit = plan._listed.clips - plan._listed.count(request.limit)
         if plan.finished:
             self._keep_manifest(plan)
             self._say(f"note: {note}" for note in plan_notes(plan, self._config))
             work = "do" if request.target is None else "curate"
-            self._say([f"nothing to {work}: all clips of {request.footage} are decided in {request.dataset}"])
-            return
-        bring_to_node(weights(plan.config))
-        connect(request.address)
-        plan, sizes = self._fitted(manifest, plan)
+            which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
+            self._say([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
+            return beyond_limit
+        plan, sizes = self._connected(manifest, plan)
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
         with logs.log_file(log, command="curate"), progress_display(self._console, "curating") as report:
             Runner(plan, sizes, report).run()
+        return beyond_limit
 
     def _keep_manifest(self, plan: CurationPlan) -> None:
         if self._request.footage.absolute() == self._request.manifest.absolute():

@@ -5,11 +5,12 @@ from typing import Annotated
 
 import typer
 
-from faceloom.cli.answers import text_console
+from faceloom.cli.answers import note_idle, text_console
 from faceloom.cli.options import (
-    TRAINERS,
     ConfigSource,
+    Frames,
     Framing,
+    Limit,
     ListColumns,
     MaxPerPerson,
     MaxPerSource,
@@ -19,9 +20,11 @@ from faceloom.cli.options import (
     Pairs,
     PlanOnly,
     RayAddress,
+    Sample,
     SelectionSeed,
     Size,
     Take,
+    Trainer,
 )
 from faceloom.storage.location import location
 
@@ -42,19 +45,10 @@ def build(
             "--out", metavar="DIR", parser=location, help="Folder for manifest, dataset, audit page and export."
         ),
     ],
-    target: Annotated[
-        str | None,
-        typer.Option(
-            "--for",
-            metavar="TRAINER[:MODEL]",
-            help=f"Export clips for another trainer, and compute no flow or face tokens: {TRAINERS}",
-        ),
-    ] = None,
+    target: Trainer = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
-    frames: Annotated[
-        int | None, typer.Option(min=1, help="With --for: frames to train on. Default: the model's usual number.")
-    ] = None,
+    frames: Frames = None,
     size: Size = None,
     framing: Framing = None,
     max_per_person: MaxPerPerson = None,
@@ -67,15 +61,20 @@ def build(
     columns: ListColumns = None,
     address: RayAddress = None,
     plan: PlanOnly = False,
+    sample: Sample = None,
+    limit: Limit = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
-    It picks settings for your hardware. The same command resumes an interrupted run, and picks up new footage.
+    It fits the packaged config `build` to your hardware; `faceloom settings build` prints the result. The same command
+    resumes an interrupted run, and picks up new footage.
     """
     from faceloom.building._request import Request
     from faceloom.building._run import Build
     from faceloom.shards._selecting.selection import selection_of
 
+    if not plan:
+        note_idle({"--sample": sample}, "--plan")
     request = Request(
         footage,
         out,
@@ -91,9 +90,12 @@ def build(
         framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
+        limit=limit,
     )
     job = Build(request, text_console())
-    if plan:
+    if plan and sample:
+        job.estimate(sample)
+    elif plan:
         job.show_plan()
     else:
         job.run()

@@ -1,6 +1,5 @@
 """``faceloom demo``: runs the commands of the whole chain, one after the other."""
 
-from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -151,8 +150,7 @@ def _make_dataset(
 
 def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
     """Whether the commands that follow can resume with the content of ``dataset``."""
-    from faceloom.building._request import quick_settings
-    from faceloom.curation.config import CurationConfig
+    from faceloom.building._request import Request
     from faceloom.curation.preflight import prepare
     from faceloom.runtime.lease_file import lease_path, sighting
     from faceloom.shards.verify import verify as problems_of
@@ -162,13 +160,14 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
     driver = sighting(lease_path(dataset))
     if driver is not None and driver.at_work:
         return True  # `curate` reports which driver it is
-    for defaults in ([quick_settings()], []):  # earlier versions had no quick settings, and a build keeps its own
-        with suppress(UserError):
-            plan = prepare(config.load(CurationConfig, settings, curating, defaults=defaults), manifest, dataset)
-            if plan.finished:
-                prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
-            return not (plan.finished and problems_of(dataset))
-    return False
+    request = Request(manifest, dataset.parent, config=settings, overrides=curating)
+    try:
+        plan = prepare(request.recipe.settings(begun=request.begun_with()), manifest, dataset)
+        if plan.finished:
+            prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
+    except UserError:
+        return False
+    return not (plan.finished and problems_of(dataset))
 
 
 def _train(data: Path, run: Path, overrides: list[str], held_out: Path | None, console: Console) -> None:

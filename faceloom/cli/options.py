@@ -13,8 +13,8 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="YAML file, or a packaged config: cpu, cluster, demo, skyreels_a1, skyreels_a1_mediapipe. `faceloom settings "
-        "COMMAND` lists all keys.",
+        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, skyreels_a1, skyreels_a1_mediapipe. "
+        "`faceloom settings COMMAND` lists all keys.",
     ),
 ]
 Overrides = Annotated[
@@ -35,6 +35,24 @@ RayAddress = Annotated[
     typer.Option("--address", help="Ray cluster to join. Default: $RAY_ADDRESS, or a new one on this machine."),
 ]
 PlanOnly = Annotated[bool, typer.Option("--plan", help="Check everything, print what would be done, and stop.")]
+Limit = Annotated[
+    int | None,
+    typer.Option(
+        "--limit",
+        min=1,
+        metavar="N",
+        help="Decide only the first N videos or listed clips. A later run can decide more.",
+    ),
+]
+Sample = Annotated[
+    int | None,
+    typer.Option(
+        "--sample",
+        min=2,
+        metavar="N",
+        help="With --plan: decide N clips, drawn at random, and estimate from them what the run will cost and keep.",
+    ),
+]
 LogFile = Annotated[
     Path | None,
     typer.Option(
@@ -60,6 +78,18 @@ TRAINERS = (
     "diffsynth:animate1, diffsynth:animate2, diffsynth:s2v, videox-fun, videox-fun:animate, videox-fun:s2v, nemo, "
     "nemo:wan-animate2, or folder for any other. Without a model, all but ltx2 are for Wan's image- and text-to-video models."
 )
+Trainer = Annotated[
+    str | None,
+    typer.Option(
+        "--for",
+        metavar="TRAINER[:MODEL]",
+        help=f"Export clips for another trainer, and compute no flow or face tokens: {TRAINERS}",
+    ),
+]
+Frames = Annotated[
+    int | None,
+    typer.Option("--frames", min=1, help="With --for: frames to train on. Default: the model's usual number."),
+]
 Pairs = Annotated[
     Path | None,
     typer.Option(
@@ -71,7 +101,8 @@ Measures = Annotated[
     typer.Option(
         "--measure",
         metavar="FILE.py:CLASS",
-        help="A measure of your own, or `words` for filters in words. Its settings are measures.NAME.KEY. May be repeated.",
+        help="A measure of your own, or `words` (filters in words), `speaker` (who speaks when) or `transcript` (what is "
+        "said). Its settings are measures.NAME.KEY. May be repeated.",
     ),
 ]
 Size = Annotated[

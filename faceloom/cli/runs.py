@@ -7,7 +7,17 @@ import typer
 
 from faceloom import config
 from faceloom.cli.answers import note_idle, print_json, text_console
-from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Measures, Overrides, PlanOnly, RayAddress
+from faceloom.cli.options import (
+    ConfigSource,
+    DatasetFolder,
+    Limit,
+    LogFile,
+    Measures,
+    Overrides,
+    PlanOnly,
+    RayAddress,
+    Sample,
+)
 from faceloom.runtime import logs
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts
@@ -36,19 +46,9 @@ def curate(
     source: ConfigSource = None,
     overrides: Overrides = None,
     plan: PlanOnly = False,
-    sample: Annotated[
-        int | None,
-        typer.Option(
-            min=2,
-            metavar="N",
-            help="With --plan: decide N clips, drawn at random, and estimate from them what the run will cost and keep.",
-        ),
-    ] = None,
+    sample: Sample = None,
     as_json: Annotated[bool, typer.Option("--json", help="With --plan: print JSON instead of text.")] = False,
-    limit: Annotated[
-        int | None,
-        typer.Option(min=1, help="Decide only the first N clips of the manifest. A later run can decide more."),
-    ] = None,
+    limit: Limit = None,
     all_statistics: Annotated[
         bool, typer.Option("--all-statistics", help="Measure all statistics, even after a rule has failed. For audits.")
     ] = False,

@@ -8,7 +8,17 @@ from typing import Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.options import ConfigSource, Measures, Overrides
+from faceloom.cli.options import (
+    ConfigSource,
+    Frames,
+    Framing,
+    Measures,
+    OtherVoices,
+    Overrides,
+    RayAddress,
+    Size,
+    Trainer,
+)
 from faceloom.errors import UserError
 
 commands = typer.Typer()
@@ -23,29 +33,45 @@ _CONFIGS = {
 }
 
 
-@commands.command("settings", epilog="Example: faceloom settings curate | grep yaw")
+@commands.command("settings", epilog="Example: faceloom settings build | grep yaw")
 def settings(
     command: Annotated[
-        Literal["curate", "encode", "train", "animate", "evaluate", "pairs"],
-        typer.Argument(
-            help="Command whose settings to list. `build` and `add` use those of `curate`, `app` those of `animate`."
-        ),
+        Literal["build", "curate", "encode", "train", "animate", "evaluate", "pairs"],
+        typer.Argument(help="Command whose settings to list. `add` uses those of `curate`, `app` those of `animate`."),
     ],
     source: ConfigSource = None,
     overrides: Overrides = None,
     measures: Measures = None,
+    target: Trainer = None,
+    frames: Frames = None,
+    size: Size = None,
+    framing: Framing = None,
+    other_voices: OtherVoices = False,
+    address: RayAddress = None,
 ) -> None:
     """List every setting of a command, one per line: KEY=VALUE as --set takes it, and its meaning.
 
-    The values are the defaults, unless --config and --set change them.
+    The values are the defaults, unless --config and --set change them. For `build`, they are what a new build with the same
+    options would use on this machine, or on the cluster at --address.
     """
-    module, _, name = _CONFIGS[command].partition(":")
-    # The stages of `faceloom train` have no defaults, but the command has a default config.
-    source = source or ("skyreels_a1" if command == "train" else None)
-    loaded = config.load(getattr(import_module(module), name), source, overrides or ())
-    if measures and command != "curate":
-        raise UserError("--measure adds settings to curate only; run: faceloom settings curate --measure …")
-    for each in _of_curate(loaded, measures or ()) if command == "curate" else config.settings_of(loaded):
+    if measures and command not in ("build", "curate"):
+        raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")
+    if command == "build":
+        from faceloom.building._hardware import Hardware
+        from faceloom.building._recipe import Recipe
+
+        recipe = Recipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
+        recipe.refuse_export_options()
+        loaded: config.Section = recipe.settings(Hardware.of_cluster(address))
+    else:
+        given = {"--for": target, "--frames": frames, "--size": size, "--framing": framing, "--address": address}
+        if option := next((name for name, value in (given | {"--other-voices": other_voices}).items() if value), None):
+            raise UserError(f"{option} changes only the settings of build; run: faceloom settings build {option} …")
+        module, _, name = _CONFIGS[command].partition(":")
+        # The stages of `faceloom train` have no defaults, but the command has a default config.
+        source = source or ("skyreels_a1" if command == "train" else None)
+        loaded = config.load(getattr(import_module(module), name), source, overrides or ())
+    for each in _of_curate(loaded, measures or ()) if loaded.part == "curate" else config.settings_of(loaded):
         value = each.value if isinstance(each.value, str) else json.dumps(each.value, ensure_ascii=False)
         typer.echo(f"{each.key}={value}  # {each.meaning}")
 

@@ -1,35 +1,81 @@
-"""The settings that a new build starts from."""
+"""The recipe: the settings that a new build starts from, and the command that prints them."""
 
 import pytest
 
-from faceloom.building._request import Request, quick_settings
-from faceloom.cli.demo import FOOTAGE
+from faceloom.building._hardware import Hardware
+from faceloom.building._recipe import Recipe
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.preflight import _fingerprints
 
-
-def settings(tmp_path, **asked):
-    request = Request(tmp_path, tmp_path / "out", **asked)
-    return request.settings(request.target_settings())
+CPUS = Hardware([{"CPU": 4}])
+GPUS = Hardware([{"CPU": 16, "GPU": 2}])
 
 
 @pytest.mark.parametrize("target", [None, "musubi"])
-def test_a_build_takes_every_second_of_everybody_in_pieces(tmp_path, target):
-    config = settings(tmp_path, target=target)
+def test_a_build_takes_every_second_of_everybody_in_pieces(target):
+    config = Recipe(target).settings()
     assert (config.character.each, config.video.piece_s) == (True, 60)
     assert config.window.most > 12 * 3600 * config.video.fps / config.window.min_frames
     assert "speaker" in config.measures
 
 
-def test_the_demo_builds_what_curate_would_which_is_how_it_resumes(tmp_path):
-    overrides = [*FOOTAGE, "face.encoder=patches"]
-    assert settings(tmp_path, config="cpu", overrides=overrides) == load(
-        CurationConfig, "cpu", overrides, defaults=[quick_settings()]
-    )
+def test_an_export_is_encoded_like_the_samples():
+    config = Recipe("musubi").settings()
+    assert config.export.video == config.sample_video != CurationConfig().sample_video
 
 
-def test_a_build_and_its_export_are_quick_and_curate_is_not(tmp_path):
-    config, plain = settings(tmp_path, target="musubi"), CurationConfig()
-    assert (config.census.rest, config.occlusion.skim, config.sample_video.quick) == (True, True, True)
-    assert config.export.video == config.sample_video
-    assert (plain.census.rest, plain.occlusion.skim, plain.sample_video.quick, plain.flow.every) == (False,) * 3 + (1,)
+def test_curate_with_the_config_build_decides_what_a_build_without_a_gpu_does():
+    curated, built = with_measures(load(CurationConfig, "build")), Recipe().settings(CPUS)
+    elsewhere = {"run": True, "flow": {"device"}}
+    assert curated.model_dump(exclude=elsewhere) == built.model_dump(exclude=elsewhere)
+    no_tokens = ["face.encoder=none"]  # their fingerprint needs SigLIP
+    curated, built = with_measures(load(CurationConfig, "build", no_tokens)), Recipe(overrides=no_tokens).settings(CPUS)
+    assert _fingerprints(curated) == _fingerprints(built)
+
+
+@pytest.mark.parametrize("target", [None, "ltx2"])
+def test_naming_the_recipe_changes_nothing(target):
+    assert Recipe(target, config="build").settings(GPUS) == Recipe(target).settings(GPUS)
+
+
+def test_a_file_called_build_is_not_the_recipe(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "build").write_text("curate: {window: {most: 3}}")
+    assert Recipe().settings().window.most > 3
+    own = Recipe(config="build").settings()
+    assert (own.window.most, own.character.each) == (3, True)
+
+
+@pytest.fixture
+def printed(run, monkeypatch):
+    monkeypatch.setattr(Hardware, "of_cluster", lambda _: CPUS)
+
+    def lines(*options):
+        code, told, errors = run("settings", "build", *options)
+        assert code == 0, errors
+        return [line.partition("  # ")[0] for line in told.splitlines()]
+
+    return lines
+
+
+def test_what_settings_prints_makes_curate_a_build(printed):
+    options = {"frames": 49, "size": "720p", "framing": "upper", "config": "cpu"}
+    lines = printed("--for", "ltx2", "--set", "motion.max_yaw_deg=20", *(f"--{k}={v}" for k, v in options.items()))
+    assert {"motion.max_yaw_deg=20.0", "export.framing=upper", "measures.speaker.max_overlap_s=0.7"} <= {*lines}
+    built = Recipe("ltx2", overrides=["motion.max_yaw_deg=20"], **options).settings(CPUS)
+    assert with_measures(load(CurationConfig, None, lines)).model_dump() == built.model_dump()
+
+
+def test_settings_lists_added_measures_beside_that_of_the_recipe(printed):
+    names = {line.split(".")[1] for line in printed("--measure", "transcript") if line.startswith("measures")}
+    assert names == {"speaker", "transcript"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "fix"),
+    [(["build", "--frames", "49"], "name that with --for"), (["curate", "--for", "ltx2"], "settings build --for")],
+)
+def test_settings_refuses_an_option_that_would_change_nothing(run, arguments, fix):
+    code, _, errors = run("settings", *arguments)
+    assert (code, fix in errors) == (2, True)

@@ -1,13 +1,11 @@
 """What a build chooses for machines that we do not have."""
 
-from pathlib import Path
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.building._hardware import Hardware, flow_settings, memory_note, pool_settings
-from faceloom.building._request import Request
+from faceloom.building._hardware import Hardware, memory_note
+from faceloom.building._recipe import Recipe
 from faceloom.curation.preflight import pool_sizes
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
@@ -25,9 +23,7 @@ def node(cpus, gib, gpus=0):
 
 
 def chosen(hardware, *overrides, **options):
-    request = Request(Path("footage"), Path("out"), overrides=overrides, **options)
-    asked = request.settings(request.target_settings())
-    config = request.settings(request.target_settings(), flow_settings(asked, hardware), pool_settings(asked, hardware))
+    config = Recipe(overrides=overrides, **options).settings(hardware)
     return config, pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "GPU", "memory")})
 
 

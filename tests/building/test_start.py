@@ -12,13 +12,11 @@ from tests.e2e.command import environment_with
 
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
-from pathlib import Path
-from faceloom.building._request import Request
+from faceloom.building._recipe import Recipe
 from faceloom.curation.exports.cutting import CutWorker
 from faceloom.curation.workers import FaceWork, FlowWork
 
-request = Request(Path("footage"), Path("out"), "musubi")
-config = request.settings(request.target_settings())
+config = Recipe("musubi").settings()
 FaceWork(config), FlowWork(config)
 """
 

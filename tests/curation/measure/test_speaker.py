@@ -76,7 +76,7 @@ def broken(tmp_path_factory):
     """The rule of ``build --for ltx2`` that a window breaks."""
     folder = tmp_path_factory.mktemp("build")
     request = Request(folder, folder, "ltx2")
-    config = request.settings(request.target_settings())
+    config = request.recipe.settings()
 
     def broken(window):
         found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
@@ -198,7 +198,7 @@ def test_the_user_is_told_how_many_samples_have_another_voice(tmp_path):
     pq.write_table(ledger, ledger_path(tmp_path, 0))
     assert samples_with_other_voice(tmp_path) == f"3 samples with another voice (2 × {OVERLAPS}, 1 × {LISTENS})"
     request = Request(tmp_path, tmp_path, "ltx2")
-    assert label("rejected", "speaker_overlap", request.settings(request.target_settings())) == OVERLAPS
+    assert label("rejected", "speaker_overlap", request.recipe.settings()) == OVERLAPS
 
 
 def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
@@ -228,6 +228,6 @@ def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
 def test_a_build_always_says_who_speaks_but_has_limits_only_where_its_export_would_leave_clips_out(tmp_path):
     def limit(target, **options):
         request = Request(tmp_path, tmp_path, target, **options)
-        return request.settings(request.target_settings()).measures["speaker"]["max_overlap_s"]
+        return request.recipe.settings().measures["speaker"]["max_overlap_s"]
 
     assert [limit(None), limit("musubi"), limit("ltx2"), limit("ltx2", other_voices=True)] == [None, None, 0.7, None]

@@ -2,7 +2,6 @@
 
 import json
 from collections import Counter
-from pathlib import Path
 from types import SimpleNamespace
 
 import cv2
@@ -10,7 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.building._request import Request
+from faceloom.building._recipe import Recipe
 from faceloom.curation._framing.export_crop import Subject, face_in
 from faceloom.curation._select.candidates import _crop
 from faceloom.curation.config import CurationConfig
@@ -114,8 +113,8 @@ def test_a_person_who_stalls_is_frozen_although_a_ticker_runs(man, tmp_path):
 
 
 def build_settings(target, *overrides):
-    request = Request(Path(), Path(), target, overrides=overrides)
-    return request.settings({name: tree for name, tree in request.target_settings().items() if name != "measures"})
+    config = Recipe(target, overrides=overrides).settings()
+    return CurationConfig.model_validate(configs.values(config) | {"measures": {}})
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,116 @@
+"""The settings of a build: the packaged config ``build``, fitted to a trainer and to the hardware, below the user's own."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from faceloom.building._hardware import Hardware, flow_settings, pool_settings, transcript_settings
+from faceloom.config import _packaged_settings, load, values
+from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
+from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.exports._audio_rules import audio_limits, has_limits
+from faceloom.curation.exports._shapes import SLACK_S, crops_of
+from faceloom.curation.exports.cutting import later_by
+from faceloom.curation.exports.plan import frames_of
+from faceloom.curation.exports.targets import Target, target_of
+from faceloom.curation.measure.base import Measure
+from faceloom.errors import UserError
+
+NAME = "build"
+"""The name of the packaged config."""
+SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVERLAP_S}
+"""The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
+_LONGEST_S = 10.0
+"""The longest clip that is looked for."""
+
+
+@dataclass(frozen=True)
+class Recipe:
+    """The options of a build that decide its settings. Needs no footage, no output folder and no model.
+
+    Every method raises :class:`UserError` for a target, length, size or setting that is not valid.
+    """
+
+    target: str | None = None
+    frames: int | None = None
+    size: str | None = None
+    framing: str | None = None
+    other_voices: bool = False
+    config: str | None = None
+    overrides: Sequence[str] = ()
+    measures: Sequence[str | Measure | type[Measure]] = ()
+
+    def settings(self, hardware: Hardware | None = None, begun: Mapping[str, Any] | None = None) -> CurationConfig:
+        """The settings of a new build, or of one that was ``begun`` with this tree of settings.
+
+        Without ``hardware``, flow, devices and pools have the defaults of ``curate``. None of these affects what is selected.
+        """
+        defaults = self._defaults() if begun is None else begun
+        asked = with_measures(self._loaded(defaults), self.measures)
+        if hardware is None:
+            return asked
+        networks = flow_settings(asked, hardware) | transcript_settings(asked) if begun is None else {}
+        return with_measures(self._loaded(defaults, networks, pool_settings(asked, hardware)), self.measures)
+
+    def crops(self, target: Target, known: ExportConfig) -> ExportConfig:
+        """The sizes and the framing of the export; those of ``known`` where none are asked for."""
+        crops = crops_of(target, self.size, self.framing or known.framing, known)
+        assert crops is not None  # a build always has the model's own sizes
+        return crops
+
+    def refuse_export_options(self, others: Mapping[str, object] | None = None) -> None:
+        """Refuse options that need a target, if there is none. ``others`` are further such options, None if not given."""
+        given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, **(others or {})}
+        given["--other-voices"] = self.other_voices or None
+        if self.target is None and (option := next((name for name in given if given[name] is not None), None)):
+            raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
+
+    def _loaded(self, *defaults: Mapping[str, Any]) -> CurationConfig:
+        """The user's settings, on top of the trees ``defaults``."""
+        # As the user's config, the recipe would undo what is fitted to trainer and hardware.
+        is_recipe = self.config == NAME and not Path(NAME).is_file()
+        return load(CurationConfig, None if is_recipe else self.config, self.overrides, defaults=defaults)
+
+    def _defaults(self) -> dict[str, Any]:
+        """The packaged config, changed so that it computes what the trainer reads, and no more."""
+        tree = _packaged_settings(NAME, CurationConfig.part)
+        del tree["flow"]  # depends on the hardware
+        sound = tree.pop("sound")
+        if self.target is not None:
+            return self._for_trainer(self.target, tree)
+        given = self._loaded(tree, {"sound": {"measure": True}})
+        if not given.character.each:
+            del tree["measures"]  # with one person in the picture, nothing here needs to know who speaks
+        elif given.sound.measure and not has_limits(given.sound):
+            tree["sound"] = sound
+        return tree
+
+    def _for_trainer(self, name: str, tree: dict[str, Any]) -> dict[str, Any]:
+        """``tree`` with windows as long as the trainer's clips, with its crops, and with the audio that it needs."""
+        target, given = target_of(name, None), self._loaded()
+        frames = self.frames or target.usual_frames
+        target.refuse_length(frames)
+        frames_of(name, target, frames, _LONGEST_S)
+        written, fps = target.written(frames), given.video.fps
+        analysed = math.ceil(((written + later_by(target) - 1) / target.fps + SLACK_S) * fps) + 1
+        # Motion and sync cannot be judged in less time.
+        analysed = max(analysed, given.window.min_frames)
+        export = {"seconds": round(written / target.fps, 4), "video": dict(tree["sample_video"])}
+        tree |= {
+            "flow": {"model": "none"},
+            "face": {"encoder": "none"},
+            "export": values(self.crops(target, given.export)) | export,
+        }
+        tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
+        tree["window"] |= {"frames": analysed, "min_frames": analysed}
+        if target.hears:
+            tree["sound"] = {"required": True, "own_turns": True, **audio_limits(given.sound)}
+            if not self.other_voices:  # what the export would leave out is not worth encoding
+                tree["measures"]["speaker"] = dict(SPEAKER_RULES)
+        if target.speech is not None:
+            tree["measures"]["transcript"] = {}
+            tree["measures"] |= transcript_settings(self._loaded(tree)).get("measures", {})
+        return tree
