@@ -21,6 +21,9 @@ from faceloom.runtime._slow_start import patient
 _SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 _LONGEST_SOCKET = 107
 _STARTS = 4
+_ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+"""glibc would give the memory of each frame back to the system, and fetch it again page by page. These are the limits that
+it reaches by itself once a block of 32 MiB was freed."""
 
 
 def connect(address: str | None) -> dict[str, float]:
@@ -41,6 +44,7 @@ def connect(address: str | None) -> dict[str, float]:
         shared = {"FACELOOM_MODELS": os.path.abspath(models)} if models else {}  # noqa: PTH100 - no symlinks resolved
         shared |= {name: os.environ[name] for name in ("FACELOOM_THIRD_PARTY_MODELS",) if name in os.environ}
         shared["PYTHONUTF8"] = "1"  # a node may have another locale, and would then not find files by their names
+        shared |= {name: os.environ.get(name, value) for name, value in _ALLOCATOR.items()}
         try:
             if address == "local":
                 _start_here(hidden | shared)

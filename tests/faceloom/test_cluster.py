@@ -1,6 +1,8 @@
 import json
 import os
 import pwd
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -103,6 +105,20 @@ def test_a_user_without_a_home_folder_has_a_token_for_the_cluster(joined, monkey
 def test_workers_read_names_of_files_as_the_driver_does(joined):
     cluster.connect("auto")
     assert joined["runtime_env"]["env_vars"]["PYTHONUTF8"] == "1"
+
+
+def test_workers_use_the_memory_of_a_frame_again(joined):
+    cluster.connect("auto")
+    script = (
+        "import resource\n"
+        "for _ in range(20): frames = [bytearray(1920 * 1080 * 3) for _ in range(3)]; del frames\n"
+        "print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt)"
+    )
+    usual, workers = (
+        int(subprocess.check_output([sys.executable, "-S", "-c", script], env=variables))
+        for variables in ({}, joined["runtime_env"]["env_vars"])
+    )
+    assert workers < usual / 4
 
 
 def test_a_machine_too_busy_to_start_ray_is_told_without_a_traceback(joined, monkeypatch):
