@@ -49,13 +49,18 @@ class FlowTools:
     def for_worker(cls, config: CurationConfig, planned: str | None) -> "FlowTools":
         """Like :meth:`load`, but first set the threads of this process and fetch the weights that its node lacks."""
         cv2.setNumThreads(1)
-        if config.flow.model != "none" or config.face.encoder == "siglip":
+        if has_networks(config):
             import torch
 
             # A network's last bits depend on the number of threads, so the config sets it, not the machine.
             torch.set_num_threads(config.flow.threads)
         bring_to_node(flow_weights(config))
         return cls.load(config, planned)
+
+
+def has_networks(config: CurationConfig) -> bool:
+    """Whether finishing a sample runs RAFT or SigLIP. Otherwise it takes a tenth of a second."""
+    return config.flow.model != "none" or config.face.encoder == "siglip"
 
 
 def finish(

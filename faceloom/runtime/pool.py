@@ -59,6 +59,10 @@ class PoolSpec(Generic[ItemT, ResultT]):
     recycle_after: int | None = None
     needs: Mapping[str, float] = field(default_factory=dict)
     close: Callable[[Any], ray.ObjectRef] | None = None
+    attach: Callable[[ResultT, ray.ObjectRef], ResultT] | None = None
+    """With this, the payloads end with one of the whole item. It gives the first result with a reference to that."""
+    backlog: int = 0
+    """So many jobs may wait for each worker before another starts on demand: as many as take the time of a start."""
 
 
 Stage = PoolSpec
@@ -290,8 +294,11 @@ class Pool(Generic[ItemT, ResultT]):
             ray.wait(closing, num_returns=len(closing), timeout=_CLOSING_S)
 
     def _grow(self) -> None:
-        while self.size < self.target and (not self.on_demand or len(self.queue) > len(self.idle) + len(self.starting)):
+        while self.size < self.target and (not self.on_demand or self._is_behind()):
             self._start(None)
+
+    def _is_behind(self) -> bool:
+        return len(self.queue) > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
         actor = self.spec.create()

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import ray
@@ -10,6 +11,7 @@ from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault
+from faceloom.runtime.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
@@ -55,6 +57,16 @@ def test_workers_start_only_for_jobs_that_wait(chain: Chain, monkeypatch: pytest
     run(chain, [Item("a", {"first": "bad file"})], stages=("first", "second"), workers=2)
     assert len(stopped) == 1
     assert not (chain.notes / "started second").exists()
+
+
+@pytest.mark.parametrize(("items", "started"), [(3, 1), (4, 2)])
+def test_another_worker_starts_only_beyond_the_backlog(items, started) -> None:
+    pool = Pool(
+        PoolSpec("quick", 4, lambda: Mock(__ray_call__=Mock(remote=lambda _: object())), Mock(), backlog=2), True
+    )
+    pool.queue.extend(Mock() for _ in range(items))
+    pool.dispatch()
+    assert pool.size == started
 
 
 def test_small_blocks_keep_no_worker_from_starting(chain: Chain) -> None:
