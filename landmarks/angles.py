@@ -10,7 +10,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.landmarks._ranks import percentile
+
 Floats = NDArray[np.floating[Any]]
+
+_UNTURNED = np.eye(3)
 
 
 def head_pose_deg(pose: Floats) -> NDArray[np.float64]:
@@ -34,9 +38,7 @@ def geodesic_range_deg(pose: Floats) -> float:
     Twice the 95th percentile of the angle to the mean rotation (chordal mean: the rotation nearest to the mean matrix).
     NaN if no frame has a face.
     """
-    angles = angles_to_mean_deg(pose)
-    angles = angles[np.isfinite(angles)]
-    return float(2 * np.percentile(angles, 95)) if len(angles) else float("nan")
+    return 2 * percentile(angles_to_mean_deg(pose), 95)
 
 
 def angles_to_mean_deg(pose: Floats) -> NDArray[np.float64]:
@@ -81,8 +83,9 @@ def _rotations(pose: Floats) -> NDArray[np.float64]:
     if pose.ndim != 3 or pose.shape[1:] != (4, 4):
         raise ValueError(f"pose must be [T, 4, 4], not {list(pose.shape)}")
     R = np.asarray(pose[:, :3, :3], dtype=np.float64)
-    error = np.abs(R @ R.transpose(0, 2, 1) - np.eye(3)).max(axis=(1, 2))
-    if (error > 1e-3).any():
-        frame = int(np.flatnonzero(error > 1e-3)[0])
+    errors = np.abs(R @ R.transpose(0, 2, 1).copy() - _UNTURNED)
+    if (errors > 1e-3).any():
+        error = errors.max(axis=(1, 2))
+        frame = int(np.flatnonzero(errors > 1e-3)[0]) // 9
         raise ValueError(f"the rotation of frame {frame} is not orthonormal (error {error[frame]:.3g}); is it scaled?")
     return R

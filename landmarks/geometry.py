@@ -10,7 +10,7 @@ cameras differ, so distances are nominal. Use angles and canonical-aligned shape
 
 import struct
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -42,20 +42,29 @@ class MetricFace(NamedTuple):
     points: NDArray[np.float32]  # [T, 478, 3] cm, in canonical head space, without rotation, position and size
 
 
-def metric_landmarks(points: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
+def metric_landmarks(
+    points: Floats,
+    width: int,
+    height: int,
+    canonical: CanonicalFace,
+    *,
+    only: Sequence[int] | NDArray[np.integer] | None = None,
+) -> MetricFace:
     """Pose and canonical-aligned metric points of each frame.
 
     ``points[T, 478, 3]`` are MediaPipe landmarks normalised to a frame of ``width`` × ``height`` px (x and z by the width,
     y by the height; y down, z away from the camera). If a frame has a NaN, its results are NaN. The irises are transformed
-    with the mesh; their depth is MediaPipe's guess.
+    with the mesh; their depth is MediaPipe's guess. With ``only[N]``, the result has just those points, which is faster.
     """
-    pose = np.full((len(points), 4, 4), np.nan, dtype=np.float32)
-    metric = np.full(points.shape, np.nan, dtype=np.float32)
+    wanted = np.arange(points.shape[1]) if only is None else np.asarray(only, np.int64)
+    chosen = np.concatenate([canonical.basis, wanted])
+    pose = np.empty((len(points), 4, 4), dtype=np.float32)
+    metric = np.empty((len(points), len(wanted), 3), dtype=np.float32)
     # In pieces, because the fit works in float64 and needs many times the memory of its result.
     for piece in pieces(len(points)):
         found = np.isfinite(points[piece]).all(axis=(1, 2))
-        if found.any():
-            pose[piece][found], metric[piece][found] = _fitted(points[piece][found], width, height, canonical)
+        depth = np.where(found, _mean_depth(points[piece, :MESH_POINTS, 2], width, height), np.nan)
+        pose[piece], metric[piece] = _fitted(points[piece].take(chosen, axis=1), depth, width, height, canonical)
     return MetricFace(pose, metric)
 
 
@@ -65,23 +74,30 @@ def pieces(frames: int) -> Iterator[slice]:
         yield slice(begin, begin + _PIECE)
 
 
-def _fitted(
-    points: NDArray[np.floating], width: int, height: int, canonical: CanonicalFace
-) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
-    """Poses ``[T, 4, 4]`` and metric points ``[T, 478, 3]`` of frames that all have a face."""
-    screen = _on_near_plane(points.astype(np.float64), width, height)
+def _mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
+    """The mean ``[T]`` of the mesh's normalised ``z[T, 468]``, in the unit of the near plane."""
+    return np.asarray(np.multiply(z, 2 * _HALF_HEIGHT * width / height, dtype=np.float64, order="C").mean(axis=1))
+
+
+def _fitted(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
+    """As :func:`metric_landmarks`, for ``points[T, B + N, 3]``: those of ``canonical.basis``, then the N that are wanted.
+
+    ``depth[T]`` comes from :func:`_mean_depth`, and is NaN without a face.
+    """
+    found, basis = np.isfinite(depth), len(canonical.basis)
+    pose = np.full((len(points), 4, 4), np.nan, dtype=np.float32)
+    metric = np.full((len(points), points.shape[1] - basis, 3), np.nan, dtype=np.float32)
+    screen, depth = _on_near_plane(points[found], width, height), depth[found]
     # Unprojecting needs the size of the face. The first fit estimates it from the points on the screen. An error in that
     # estimate scales the whole unprojected cloud. Dividing by the scale of the second fit removes it exactly, so no third
     # fit is needed.
-    guess, _, _ = _fit(canonical, screen * [1, 1, -1])
-    cloud = _unproject(screen, guess)
-    scale, R, t = _fit(canonical, cloud)
-    cloud, t = cloud / scale[:, None, None], t / scale[:, None]
-
-    pose = np.tile(np.eye(4), (len(points), 1, 1))
-    pose[:, :3, :3] = R
-    pose[:, :3, 3] = t
-    return pose, (cloud - t[:, None]) @ R
+    guess, _, _ = _fit(canonical, screen[:, :basis] * [1, 1, -1])
+    cloud = _unproject(screen, depth, guess)
+    scale, R, t = _fit(canonical, cloud[:, :basis])
+    t = t / scale[:, None]
+    pose[found, :3, :3], pose[found, :3, 3], pose[found, 3] = R, t, (0, 0, 0, 1)
+    metric[found] = (cloud[:, basis:] / scale[:, None, None] - t[:, None]) @ R
+    return MetricFace(pose, metric)
 
 
 def reproject(metric: Floats, pose: Floats, width: int, height: int) -> NDArray[np.float32]:
@@ -110,17 +126,16 @@ def read_geometry(task_file: Path) -> CanonicalFace:
         raise ValueError(f"{task_file} holds no readable face geometry ({error})") from error
 
 
-def _on_near_plane(points: NDArray[np.float64], width: int, height: int) -> NDArray[np.float64]:
+def _on_near_plane(points: Floats, width: int, height: int) -> NDArray[np.float64]:
     """Normalised points on the near plane: origin at its centre, y up, z in the same unit but still away from the camera."""
     h = 2 * _HALF_HEIGHT
     w = h * width / height
-    x, y, z = np.moveaxis(points, -1, 0)
+    x, y, z = np.asarray(points, np.float64).transpose(2, 0, 1)
     return np.stack([(x - 0.5) * w, (0.5 - y) * h, z * w], axis=-1)
 
 
-def _unproject(screen: NDArray[np.float64], scale: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Near-plane points ``[T, N, 3]`` to camera space (cm). ``scale[T]`` is the number of near-plane units per cm."""
-    centre = screen[:, :MESH_POINTS, 2].mean(axis=1)
+def _unproject(screen: NDArray[np.float64], centre: Floats, scale: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Near-plane points ``[T, N, 3]`` of mean depth ``centre[T]`` to camera space (cm), at ``scale[T]`` units per cm."""
     depth = (screen[..., 2] - centre[:, None] + 1) / scale[:, None]
     return np.stack([screen[..., 0] * depth, screen[..., 1] * depth, -depth], axis=-1)
 
@@ -128,10 +143,14 @@ def _unproject(screen: NDArray[np.float64], scale: NDArray[np.float64]) -> NDArr
 def _fit(
     canonical: CanonicalFace, cloud: NDArray[np.float64]
 ) -> tuple[NDArray[np.float64], NDArray[np.float64], NDArray[np.float64]]:
-    """Weighted Procrustes fit: s ``[T]``, R ``[T, 3, 3]``, t ``[T, 3]`` that bring s·R·canonical + t closest to the cloud."""
+    """Weighted Procrustes fit: s ``[T]``, R ``[T, 3, 3]``, t ``[T, 3]`` that bring s·R·canonical + t closest to the cloud.
+
+    ``cloud[T, B, 3]`` are the points of the basis.
+    """
     weights = canonical.weights / canonical.weights.sum()
     source = canonical.vertices[canonical.basis]
-    target = cloud[:, canonical.basis]
+    # The order in memory decides in which order einsum adds, and so the last bits.
+    target = np.ascontiguousarray(cloud.swapaxes(0, 1)).swapaxes(0, 1)
     source_centre = weights @ source
     target_centre = np.einsum("n,tni->ti", weights, target)
     source = source - source_centre

@@ -11,7 +11,8 @@ from faceloom.landmarks.angles import Floats
 
 JAW_OPEN = 25  # position of jawOpen among MediaPipe's 52 blendshapes; position 0 is `_neutral`
 _CORNERS = (78, 308)  # inner lips
-_LIP_PAIRS = ((82, 87), (13, 14), (312, 317))  # inner lips: upper, lower
+_LIP_MIDDLES = (13, 14)
+_LIP_PAIRS = ((82, 87), _LIP_MIDDLES, (312, 317))  # inner lips: upper, lower
 
 
 def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.float64]:
@@ -19,9 +20,9 @@ def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.fl
 
     ``points[T, 478, 3]`` are normalised to a frame of ``width`` × ``height`` px like MediaPipe's (z by the width).
     """
-    px = points * np.array([width, height, width], dtype=np.float64)
-    opening = np.mean([_distance(px, upper, lower) for upper, lower in _LIP_PAIRS], axis=0)
-    return np.asarray(opening / _distance(px, *_CORNERS))
+    size = np.array([width, height, width], dtype=np.float64)
+    corners, *gaps = (_distance(points.take(pair, axis=1) * size, 0, 1) for pair in (_CORNERS, *_LIP_PAIRS))
+    return np.asarray(np.mean(gaps, axis=0) / corners)
 
 
 def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
@@ -29,7 +30,7 @@ def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
 
     ``metric[T, 478, 3]`` are the canonical-aligned points of :func:`faceloom.landmarks.geometry.metric_landmarks`.
     """
-    return _distance(metric, 13, 14)
+    return _distance(metric, *_LIP_MIDDLES)
 
 
 def jaw_open(blendshapes: Floats) -> NDArray[np.float64]:

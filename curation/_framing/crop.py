@@ -6,6 +6,7 @@ A crop that followed the face would add its own motion to landmarks and flow, so
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import ceil, floor
 from typing import Literal
 
 import cv2
@@ -14,6 +15,7 @@ from PIL import Image
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.landmarks._ranks import median, of_sorted
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
 
@@ -110,8 +112,23 @@ def choose_window(
 
     With ``tallest``, the crop is no higher than that, and a narrow picture gets bars where it would be enlarged too much.
     """
+    return _window_around(
+        usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest
+    )
+
+
+def _window_around(
+    head: Box,
+    face_y: float,
+    face_height_px: float,
+    content: Region,
+    clip_id: str,
+    config: CropConfig,
+    tallest: float | None,
+) -> CropWindow:
+    """As :func:`choose_window`, for the :func:`usual_box` of the head and the :func:`middle_y` of the face."""
     lowest = HEIGHT / config.max_upscale - 1e-6
-    barred_below, tallest = (0.0, np.inf) if tallest is None else (4 * np.ceil(lowest / 4), tallest)
+    barred_below, tallest = (0.0, np.inf) if tallest is None else (4 * ceil(lowest / 4), tallest)
     mode = config.mode
     left_edge, top_edge, width, height = content
     columns = (left_edge, left_edge + width)
@@ -121,10 +138,7 @@ def choose_window(
         mode = "wide"
     if mode == "mix":
         mode = "wide" if _draw(clip_id, "mode") < 0.5 else "portrait"
-    y0, y1 = boxes[:, 1], boxes[:, 3]
-    heads = head_boxes(boxes)
-    left, top = np.percentile(heads[:, :2], 2, axis=0)
-    right, bottom = np.percentile(heads[:, 2:], 98, axis=0)
+    left, top, right, bottom = head.x0, head.y0, head.x1, head.y1
     least = max(1.05 * (bottom - top), 1.05 * (right - left) / _ASPECT, face_height_px / 0.65, barred_below)
     fit = min(height, width / _ASPECT)
     low, high = config.portrait_min_share, config.portrait_max_share
@@ -134,12 +148,11 @@ def choose_window(
     limit = min(height if least > fit else fit, tallest)
     # Never smaller than the upscale limit allows, if the source has that many lines.
     tall = max(tall, lowest)
-    window_h = max(4, int(min(np.ceil(tall / 4), limit // 4)) * 4)
+    window_h = max(4, int(min(ceil(tall / 4), limit // 4)) * 4)
     window_w = window_h * WIDTH // HEIGHT
-    face_y = float(np.median((y0 + y1) / 2))
     y = face_y - 0.42 * window_h
     if window_h >= bottom - top:
-        y = float(np.clip(y, bottom - window_h, top))
+        y = _clipped(y, bottom - window_h, top)
     return CropWindow(
         x=_inside((left + right) / 2 - window_w / 2, window_w, left_edge, width),
         y=_inside(y, window_h, top_edge, height),
@@ -150,10 +163,21 @@ def choose_window(
     )
 
 
+def usual_box(boxes: np.ndarray) -> Box:
+    """The box around all but 2 % of ``boxes[T, 4]`` on each side."""
+    ascending = np.sort(boxes, axis=0)
+    return Box(*of_sorted(ascending[:, :2], 2).tolist(), *of_sorted(ascending[:, 2:], 98).tolist())
+
+
+def middle_y(boxes: np.ndarray) -> float:
+    """The median height of the centres of ``boxes[T, 4]``."""
+    return median((boxes[:, 1] + boxes[:, 3]) / 2)
+
+
 def head_boxes(faces: np.ndarray) -> np.ndarray:
     """Boxes ``[T, 4]`` (x0, y0, x1, y1) that hold hair, ears and chin of the landmark bounding boxes ``faces[T, 4]``."""
-    size = np.tile(faces[:, 2:] - faces[:, :2], 2)
-    return np.asarray(faces + size * [-0.25, -0.45, 0.25, 0.20])
+    size = faces[:, 2:] - faces[:, :2]
+    return np.asarray(faces + np.concatenate([size, size], axis=1) * [-0.25, -0.45, 0.25, 0.20])
 
 
 def choose_window_without(
@@ -216,8 +240,8 @@ def outside(boxes: np.ndarray, content: Region) -> np.ndarray:
     """Which ``boxes[T, 4]`` (source px) have more than 15 % of their area outside the picture ``content``; bool ``[T]``."""
     x0, y0, x1, y1 = boxes.T
     left, top, width, height = content
-    inside_w = np.clip(np.minimum(x1, left + width) - np.maximum(x0, left), 0, None)
-    inside_h = np.clip(np.minimum(y1, top + height) - np.maximum(y0, top), 0, None)
+    inside_w = np.maximum(np.minimum(x1, left + width) - np.maximum(x0, left), 0)
+    inside_h = np.maximum(np.minimum(y1, top + height) - np.maximum(y0, top), 0)
     area = (x1 - x0) * (y1 - y0)
     return np.asarray(inside_w * inside_h < 0.85 * area)
 
@@ -237,8 +261,8 @@ def _sides_of(avoid: Box, content: Region, keep: Box) -> list[Region]:
     """The parts of ``content`` left, right, above and below ``avoid`` that contain all of ``keep``, the largest first."""
     x0, y0, w, h = content
     x1, y1 = x0 + w, y0 + h
-    left, right = (int(np.clip(v, x0, x1)) for v in (np.floor(avoid.x0), np.ceil(avoid.x1)))
-    above, below = (int(np.clip(v, y0, y1)) for v in (np.floor(avoid.y0), np.ceil(avoid.y1)))
+    left, right = floor(_clipped(avoid.x0, x0, x1)), ceil(_clipped(avoid.x1, x0, x1))
+    above, below = floor(_clipped(avoid.y0, y0, y1)), ceil(_clipped(avoid.y1, y0, y1))
     sides = []
     if keep.x1 <= left:
         sides.append((x0, y0, left - x0, h))
@@ -254,7 +278,11 @@ def _sides_of(avoid: Box, content: Region, keep: Box) -> list[Region]:
 def _inside(start: float, length: int, low: int, extent: int) -> int:
     """Shift a span back inside ``[low, low + extent]``. A span that is longer covers all of it."""
     spare = extent - length
-    return round(float(np.clip(start, low + min(0, spare), low + max(0, spare))))
+    return round(_clipped(start, low + min(0, spare), low + max(0, spare)))
+
+
+def _clipped(value: float, low: float, high: float) -> float:
+    return float(min(max(value, low), high))
 
 
 def _draw(clip_id: str, purpose: str) -> float:

@@ -1,14 +1,24 @@
 """The crop of an exported clip: one of a model's sizes, without bars or distortion, and without other faces."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Annotated, Literal
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Annotated, Literal, NamedTuple
 
 import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation._framing.crop import CropWindow, _inside, _sides_of, head_boxes, outside_share
+from faceloom.curation._framing.crop import (
+    CropWindow,
+    _clipped,
+    _inside,
+    _sides_of,
+    head_boxes,
+    middle_y,
+    outside_share,
+    usual_box,
+)
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -38,6 +48,15 @@ class ExportConfig(Section):
     """How the videos of these sizes are compressed."""
 
 
+class Place(NamedTuple):
+    """The usual boxes of ``face`` and ``head`` as far as they are in the picture, and the median ``face_y`` of its centre."""
+
+    face: Box
+    head: Box
+    whole_head: Box
+    face_y: float
+
+
 @dataclass(frozen=True)
 class Subject:
     """A face at ``boxes[T, 4]`` (x0, y0, x1, y1) with a median height of ``face_px``, in the picture ``content``.
@@ -50,6 +69,19 @@ class Subject:
     content: Region
     avoid: Sequence[Box] = ()
 
+    def avoiding(self, avoid: Sequence[Box]) -> "Subject":
+        """The same face, with other heads to ``avoid``. Its place is not computed again."""
+        other = replace(self, avoid=avoid)
+        vars(other)["place"] = self.place
+        return other
+
+    @cached_property
+    def place(self) -> Place:
+        """Where face and head are over all frames."""
+        head = usual_box(head_boxes(self.boxes))
+        face = _within(usual_box(self.boxes), self.content)
+        return Place(face, _within(head, self.content), head, middle_y(self.boxes))
+
 
 def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min_face_share: float) -> CropWindow:
     """The best crop in one of ``config.sizes``. It lies within the picture, and the face has ``min_face_share`` of its
@@ -58,7 +90,7 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     In order of importance, it shows the whole face, is enlarged no more than allowed, shows no other head, shows the whole
     own head, has the shape of the usable picture, and has most pixels. The caller's rules judge what it lacks.
     """
-    face, head = (_extent(boxes, subject.content) for boxes in (subject.boxes, head_boxes(subject.boxes)))
+    face, head = subject.place.face, subject.place.head
     ranked = []
     for region in dict.fromkeys([*free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
@@ -115,22 +147,22 @@ def _placed(tall: int, size: tuple[int, int], region: Region, face: Box, head: B
     x = head.centre[0] - wide / 2
     for box in (head, face):  # the face comes last, because it matters more
         if tall >= box.height:
-            y = float(np.clip(y, box.y1 - tall, box.y0))
+            y = _clipped(y, box.y1 - tall, box.y0)
         if wide >= box.width:
-            x = float(np.clip(x, box.x1 - wide, box.x0))
+            x = _clipped(x, box.x1 - wide, box.x0)
     left, top = _inside(x, wide, region[0], region[2]), _inside(y, tall, region[1], region[3])
     return CropWindow(left, top, wide, tall, mode, (left, left + wide), size)
 
 
-def _extent(boxes: np.ndarray, content: Region) -> Box:
-    """The box around all but 2 % of ``boxes[T, 4]``, as far as it is in the picture."""
+def _within(box: Box, content: Region) -> Box:
     x, y, width, height = content
-    corners = np.stack([np.percentile(boxes[:, :2], 2, axis=0), np.percentile(boxes[:, 2:], 98, axis=0)])
-    return Box(*np.clip(corners, [x, y], [x + width, y + height]).ravel().tolist())
+    x0, x1 = _clipped(box.x0, x, x + width), _clipped(box.x1, x, x + width)
+    return Box(x0, _clipped(box.y0, y, y + height), x1, _clipped(box.y1, y, y + height))
 
 
 def _orientation(crop: CropWindow) -> int:
-    return int(np.sign(crop.size[0] - crop.size[1]))
+    width, height = crop.size
+    return (width > height) - (width < height)
 
 
 def _meets(box: Box, region: Region) -> bool:

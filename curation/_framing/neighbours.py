@@ -1,12 +1,13 @@
 """The other people in a shot, and a crop that leaves them out."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 
-from faceloom.curation._framing.crop import CropConfig, CropWindow, choose_window, head_boxes
-from faceloom.curation._framing.export_crop import Subject, _extent, free_regions
+from faceloom.curation._framing.crop import CropConfig, CropWindow, _window_around, head_boxes
+from faceloom.curation._framing.export_crop import Subject, free_regions
 from faceloom.curation._vision.spans import _around
 from faceloom.landmarks.landmarker import Box, Face
 
@@ -22,13 +23,19 @@ class Neighbour:
 
     def head(self, looks_s: np.ndarray, start_s: float, stop_s: float) -> Box | None:
         """Where the head may be between two times, in source px; None if it is gone. ``looks_s`` are the census times."""
-        looks = np.array(sorted(self.faces))
+        looks, heads = self._heads
         # A face that enters or leaves is missed at first.
         if stop_s < looks_s[max(looks[0] - 2, 0)] or looks_s[min(looks[-1] + 2, len(looks_s) - 1)] < start_s:
             return None
-        near = looks[_around(looks_s[looks], start_s, stop_s)]
-        heads = head_boxes(corners([self.faces[int(look)].box for look in near]))
-        return Box(*heads[:, :2].min(axis=0).tolist(), *heads[:, 2:].max(axis=0).tolist())
+        near = _around(looks_s[looks], start_s, stop_s)
+        x0, y0, x1, y1 = zip(*heads[near.start : near.stop], strict=True)
+        return Box(min(x0), min(y0), max(x1), max(y1))
+
+    @cached_property
+    def _heads(self) -> tuple[np.ndarray, list[list[float]]]:
+        """The census frames that show the face, in order, and the corners of its head in each."""
+        looks = sorted(self.faces)
+        return np.array(looks), head_boxes(corners([self.faces[look].box for look in looks])).tolist()
 
 
 def corners(boxes: Sequence[Box]) -> np.ndarray:
@@ -51,14 +58,13 @@ def crop_apart(
     the ``small`` heads. A body that has none of the ``large`` heads is worth bars, if more than a face's area of it shows.
     """
     avoid = [*subject.avoid, *large]
-    best = plain = choose(replace(subject, avoid=avoid))
-    face = _extent(subject.boxes, subject.content)
-    head = _extent(head_boxes(subject.boxes), subject.content)
+    best = plain = choose(subject.avoiding(avoid))
+    face, head = subject.place.face, subject.place.head
     halves = [_beyond_middle(face, other) for other in large]
     wishes = [(halves, False), *(([body], not any(body.holds(other.centre) for other in large)) for body in bodies)]
     for wished, faceless in (*wishes, (small, False)):
         if any(map(best.part_inside, wished)):
-            crop = choose(replace(subject, avoid=[*avoid, *wished]))
+            crop = choose(subject.avoiding([*avoid, *wished]))
             worth_bars = faceless and covered(best, wished) * best.w * best.h >= subject.face_px**2
             if (
                 crop.pad_share > max(best.pad_share, limits.max_pad_share * worth_bars)
@@ -80,10 +86,11 @@ def covered(crop: CropWindow, bodies: Sequence[Box]) -> float:
 def sample_crop(subject: Subject, clip_id: str, config: CropConfig, min_face_share: float) -> CropWindow:
     """The 3:2 crop with the fewest bars that avoids what it should, and of which the face fills ``min_face_share``."""
     tallest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
-    regions = free_regions(subject.content, subject.avoid, _extent(subject.boxes, subject.content))
+    place = subject.place
+    regions = free_regions(subject.content, subject.avoid, place.face)
     crops = [
-        choose_window(subject.boxes, subject.face_px, region, clip_id, config, tallest)
-        for region in [*regions, subject.content]
+        _window_around(place.whole_head, place.face_y, subject.face_px, region, clip_id, config, tallest)
+        for region in dict.fromkeys([*regions, subject.content])
     ]
 
     def faults(crop: CropWindow) -> tuple[bool, bool, float, int]:

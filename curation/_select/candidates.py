@@ -2,32 +2,28 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from math import isnan
-from typing import NamedTuple
+from functools import cached_property
 
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
-from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside, outside_share
-from faceloom.curation._framing.export_crop import Subject, choose_frame, face_in
-from faceloom.curation._framing.neighbours import Neighbour, corners, covered, crop_apart, sample_crop
+from faceloom.curation._framing.crop import CropWindow, outside
+from faceloom.curation._framing.neighbours import Neighbour
+from faceloom.curation._select.per_frame import PerFrame
+from faceloom.curation._select.per_frame import Span as Span
+from faceloom.curation._select.trial import Trial
 from faceloom.curation._select.window import candidate_windows, followed, top_windows
-from faceloom.curation._vision.character import face_height_px
-from faceloom.curation._vision.identity import identity_shift_cm, least_similarity
-from faceloom.curation._vision.motion import beyond_limits, motion_statistics
-from faceloom.curation._vision.silhouettes import Silhouettes, between
+from faceloom.curation._vision.motion import beyond_limits
+from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import stretches
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.table import first_failure
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
-from faceloom.landmarks.landmarker import Box, Region, landmark_box
+from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
-
-Span = tuple[int, int]
-"""``[start, stop)`` in the sampled frames."""
 
 _LONGER_STEP = 6  # frames between the starts of longer windows
 _COMPARED = 720
@@ -50,8 +46,10 @@ class FollowedClip:
     canonical: CanonicalFace
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
-    _shifts_cm: dict[Span, float] = field(default_factory=dict, init=False, compare=False, repr=False)
-    """The identity shift of each shot, which hundreds of its windows may ask for."""
+
+    @cached_property
+    def _per_frame(self) -> PerFrame:
+        return PerFrame(self.track, self.canonical, self.census.content)
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""
@@ -105,19 +103,12 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
 
 def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Those of the ``windows`` of a ``shot`` that a second character does not fill, even if he is tolerated in the clip."""
-    if shot not in clip._shifts_cm:
-        clip._shifts_cm[shot] = _identity_shift_cm(clip, shot)
-    result = []
-    for window in windows:
-        if _contested_frames(clip, window) <= config.character.max_contested_run:
-            identity = {
-                "identity_shift_cm": _identity_shift_cm(clip, window),
-                "shot_identity_shift_cm": clip._shifts_cm[shot],
-                "identity_similarity": least_similarity(clip.track.embeddings, window, shot),
-            }
-            known = {name: value for name, value in identity.items() if not isnan(value)}
-            result.append(_candidate(clip, window, known, config))
-    return result
+    return [_candidate(clip, Trial(clip, shot, each, config), config) for each in windows if _alone(clip, each, config)]
+
+
+def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Candidate:
+    record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
+    return Candidate(*trial.window, trial.crop, record, trial.statistics(), others=trial.others)
 
 
 def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -129,7 +120,7 @@ def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> l
     for start, stop in clip.shots(config.character.max_gap):
         record = track.record.frames(slice(start, stop))
         extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)
-        extreme[record.found] |= outside(_boxes(record), clip.census.content)
+        extreme[record.found] |= outside(clip._per_frame.boxes[start:stop][record.found], clip.census.content)
         clear[start:stop] &= ~extreme
         for part in np.array_split(np.arange(start, stop), -(-(stop - start) // _COMPARED)):
             pose = track.record.pose[part]
@@ -210,108 +201,8 @@ def _liveliest(windows: list[Candidate], most: int) -> list[Candidate]:
     return [windows[i] for i in top_windows(spans, scores, most)]
 
 
-def _candidate(clip: FollowedClip, window: Span, identity: dict[str, float], config: CurationConfig) -> Candidate:
-    track, census, part = clip.track, clip.census, slice(*window)
-    record, times_s = track.record.frames(part), clip.sampling.times_s[part]
-    width, height = record.width, record.height
-    boxes = _boxes(record)
-    face_px = float(np.median(face_height_px(record.points[record.found], width, height)))
-    aside = {kind: census.aside_heads(kind, float(times_s[0]), float(times_s[-1])) for kind in ("poster", "mirror")}
-    avoid = [box for heads in aside.values() for box in heads]
-    subject = Subject(boxes, face_px, census.content, avoid)
-    crop, framing, others = _crop(clip, subject, (float(times_s[0]), float(times_s[-1])), config)
-    view = _view(clip, window, crop, config)
-    framing |= face_in(crop, subject) if view.of_crop else {"outside_share": outside_share(boxes, view.picture)}
-    statistics = motion_statistics(
-        record.points, view.metric, record.blendshapes, view.pose, width, height, clip.sampling.fps
-    )
-    statistics |= (
-        identity
-        | framing
-        | {
-            "face_crop_share": face_px / crop.h,
-            **{f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in aside.items()},
-            "frozen_share": float(np.mean(view.change[1:] <= config.quality.still_change)),
-            "sharpness": float(np.nanmedian(track.sharpness[part])),
-            "occluded_share": float(
-                occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose).mean()
-            ),
-            "upscale": crop.upscale,
-            "pad_share": crop.pad_share,
-        }
-    )
-    return Candidate(*window, crop, interpolate_missing(record, config.character.max_gap), statistics, others=others)
-
-
-class _View(NamedTuple):
-    """What the rules see of a window's T frames: the ``picture`` in source px, which may be the crop; and the head's
-    ``pose[T, 4, 4]``, its ``metric[T, 478, 3]`` points in cm and the ``change[T]`` in that picture.
-    """
-
-    of_crop: bool
-    picture: Region
-    pose: np.ndarray
-    metric: np.ndarray
-    change: np.ndarray
-
-
-def _view(clip: FollowedClip, window: Span, crop: CropWindow, config: CurationConfig) -> _View:
-    """The default crop is judged by the source around it, because that decides what begun datasets keep."""
-    track, part = clip.track, slice(*window)
-    record, change = track.record.frames(part), track.change[part]
-    if clip.neighbours is None and not config.export.sizes:
-        metric = metric_landmarks(record.points, record.width, record.height, clip.canonical).points
-        return _View(False, clip.census.content, record.pose, metric, change)
-    # The camera looks at the middle of the crop. To that of the whole frame, a face at its side seems turned by 12°.
-    _, _, w, h = clip.census.content
-    centre = np.array([(crop.x + crop.w / 2) / record.width, (crop.y + crop.h / 2) / record.height, 0])
-    centred = (record.points - centre) * [record.width / w, record.height / h, record.width / w] + [0.5, 0.5, 0]
-    pose, metric = metric_landmarks(centred, w, h, clip.canonical)
-    if track._face_change is not None:
-        change = np.minimum(change, track._face_change[part])
-    return _View(True, crop._region, pose, metric, change)
-
-
-def _crop(
-    clip: FollowedClip, subject: Subject, span_s: tuple[float, float], config: CurationConfig
-) -> tuple[CropWindow, dict[str, float], list[Box]]:
-    """The crop of a window and, if the neighbours are known, the statistics that follow and their heads."""
-    least = config.character.min_face_window_share
-
-    def choose(subject: Subject) -> CropWindow:
-        if config.export.sizes:
-            return choose_frame(subject, config.export, config.crop.max_upscale, least)
-        if clip.neighbours is not None:
-            return sample_crop(subject, clip.clip_id, config.crop, least)
-        return choose_window_without(
-            subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
-        )
-
-    if clip.neighbours is None:
-        return choose(subject), {}, []
-    looks_s = clip.census.cast.times_s
-    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
-    large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
-    bodies = between(clip.silhouettes or {}, looks_s, *span_s)
-    crop = crop_apart(subject, large, small, choose, config.crop, bodies)
-    statistics = {"other_in_crop": max(map(crop.part_inside, large), default=0.0)}
-    if clip.silhouettes is not None:
-        statistics["silhouette_share"] = covered(crop, bodies)
-    return crop, statistics, large
-
-
-def _boxes(record: LandmarkRecord) -> np.ndarray:
-    """The face's box in each frame in which it was found, in source px: ``[N, 4]``."""
-    frames = (points for points, found in zip(record.points, record.found, strict=True) if found)
-    return corners([landmark_box(points, record.width, record.height) for points in frames])
-
-
-def _identity_shift_cm(clip: FollowedClip, span: Span) -> float:
-    rigid = clip.track.rigid[slice(*span)]
-    return identity_shift_cm(rigid, clip.track.record.frames(slice(*span)), np.arange(rigid.shape[1]))
-
-
-def _contested_frames(clip: FollowedClip, window: Span) -> int:
-    """Number of census frames within ``window`` that show a second character."""
+def _alone(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
+    """Whether few enough census frames within ``window`` show a second character."""
     times_s, contested_s = clip.sampling.times_s, clip.census.contested_s
-    return int(np.sum((contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])))
+    contested = (contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])
+    return bool(np.count_nonzero(contested) <= config.character.max_contested_run)

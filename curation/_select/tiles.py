@@ -5,9 +5,10 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from faceloom.curation._select.candidates import Candidate, Span, _candidates
+from faceloom.curation._select.candidates import Candidate, Span, _alone, _candidate
 from faceloom.curation._select.judging import Judge
 from faceloom.curation._select.pauses import words_cut
+from faceloom.curation._select.trial import Trial
 from faceloom.curation._select.window import followed
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation.rules.outcome import Rejected
@@ -44,8 +45,11 @@ def too_short(rule: str, statistic: str, frames: int, fps: float, least: int) ->
     return Loss(Rejected(rule, seconds, (least - 1) / fps), {statistic: seconds})
 
 
-def tile(judge: Judge) -> Tiling:
-    """Take the earliest window that passes, again and again, which gives as many as fit. Shorter ones then fill the gaps."""
+def tile(judge: Judge, brief: bool = False) -> Tiling:
+    """Take the earliest window that passes, again and again, which gives as many as fit. Shorter ones then fill the gaps.
+
+    ``brief`` is faster, and gives the same windows and rules. But a loss may then lack its window and its statistics.
+    """
     clip, config = judge.clip, judge.config
     found, fps, least = clip.track.record.found, clip.sampling.fps, config.window.min_frames
     lost = too_short("face_lost", "track_run_s", 0, fps, least)
@@ -59,25 +63,25 @@ def tile(judge: Judge) -> Tiling:
             tiling.losses[start:stop] = [too_short(*cause, stop - start, fps, least)] * (stop - start)
             continue
         tiling.losses[start:stop] = [None] * (stop - start)
-        full = list(_fill(judge, shot, shot, config.window.frames, tiling))
+        full = list(_fill(judge, shot, shot, config.window.frames, tiling, brief))
         free = np.ones(stop, bool)
         for first, end in [(0, start), *((window.start, window.stop) for window in full)]:
             free[first:end] = False
         gaps = runs_of(free) if least < config.window.frames else []
-        short = [window for gap in gaps for window in _fill(judge, shot, gap, least, tiling)]
+        short = [window for gap in gaps for window in _fill(judge, shot, gap, least, tiling, brief)]
         tiling.windows += sorted(full + short, key=lambda window: window.start)
     return tiling
 
 
-def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling) -> Iterator[Candidate]:
+def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling, brief: bool) -> Iterator[Candidate]:
     """Windows of at least ``length`` frames within ``span``. Notes in ``tiling`` what cost the other frames."""
     at, stop = span
     while at + length <= stop:
-        tried = _cheaply(judge, shot, (at, at + length))
+        tried = _cheaply(judge, shot, (at, at + length), brief)
         step = _STEP
         if isinstance(tried, Candidate):
             ends = range(min(stop, at + judge.config.window.frames), at + length, -_STEP)
-            longer = (_cheaply(judge, shot, (at, end)) for end in ends)
+            longer = (_cheaply(judge, shot, (at, end), brief=True) for end in ends)
             window = judge.complete(next((each for each in longer if isinstance(each, Candidate)), tried))
             if (broken := judge.broken(window)) is None:
                 fitting, spare = divmod(stop - at, length)
@@ -94,15 +98,19 @@ def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling) -> 
         at = min(at + step, stop - length) if at + length < stop else stop
 
 
-def _cheaply(judge: Judge, shot: Span, span: Span) -> Candidate | Loss:
-    """The window ``span``, if it passes the rules that need no measure."""
+def _cheaply(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | Loss:
+    """The window ``span``, if it passes the rules that need no measure. If ``brief``, a loss has only its rule."""
     clip, config = judge.clip, judge.config
     if not followed(clip.track.record.found[slice(*span)], config.character):
         return Loss(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
-    for window in _candidates(clip, shot, [span], config):
-        broken = judge.broken(window)
-        return window if broken is None else _loss(judge, broken, window)
-    return too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+    if not _alone(clip, span, config):
+        return too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+    trial = Trial(clip, shot, span, config)
+    if brief and (broken := trial.broken(judge.statistics)):
+        return Loss(broken, {})
+    window = _candidate(clip, trial, config)
+    broken = judge.broken(window)
+    return window if broken is None else _loss(judge, broken, window)
 
 
 def _loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
@@ -120,5 +128,5 @@ def _in_pause(judge: Judge, shot: Span, window: Candidate, spare: int) -> Candid
     if (words := judge.spoken(window)) is None:
         return window
     later = int(words_cut(sampling.times_s[window.start : window.start + spare + 1], seconds, words).argmin())
-    moved = _cheaply(judge, shot, (window.start + later, window.stop + later)) if later else None
+    moved = _cheaply(judge, shot, (window.start + later, window.stop + later), brief=True) if later else None
     return (judge.passed(moved) if isinstance(moved, Candidate) else None) or window

@@ -94,6 +94,8 @@ def _shared(a: tuple[int, int], b: tuple[int, int]) -> int:
 
 def followed(found: np.ndarray, character: CharacterConfig) -> bool:
     """Whether a window could become a sample in whose frames the face was ``found[T]``."""
+    if found.all():
+        return character.min_found_share <= 1
     gaps = [stop - start for start, stop in runs_of(~found)]
     return bool(
         found[0]

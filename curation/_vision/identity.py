@@ -7,6 +7,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.landmarks._ranks import medians
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import LandmarkRecord
 
@@ -45,18 +46,24 @@ def identity_shift_cm(metric: np.ndarray, record: LandmarkRecord, rigid: np.ndar
     median of the pairs' differences, with its length averaged over the points. It is NaN if there are fewer than ten such
     pairs.
     """
-    before, after = (_spread(half) for half in np.array_split(np.flatnonzero(record.found), 2))
+    return shift_between_halves_cm(metric[:, rigid], manners(record), record.found)
+
+
+def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.ndarray) -> float:
+    """As :func:`identity_shift_cm`, of the points ``rigid[T, B, 3]`` and ``manner[T, 54]`` from :func:`manners`."""
+    frames = np.flatnonzero(found)
+    half = (len(frames) + 1) // 2
+    before, after = _spread(frames[:half]), _spread(frames[half:])
     if min(len(before), len(after)) < _LEAST:
         return float("nan")
-    a, b = (_manner(record, half) for half in (before, after))
-    apart = np.linalg.norm(a[:, None] - b[None], axis=2)
+    apart = np.sqrt(np.square(manner[before, None] - manner[after]).sum(axis=2))
     # A stable sort, because the choice among equals must not depend on the machine.
     nearest = np.argsort(apart, axis=None, kind="stable")[:_PAIRS]
     nearest = nearest[apart.ravel()[nearest] <= _ALIKE_DEG]
     if len(nearest) < _LEAST_PAIRS:
         return float("nan")
     i, j = np.unravel_index(nearest, apart.shape)
-    difference = np.median(metric[before[i]][:, rigid] - metric[after[j]][:, rigid], axis=0)
+    difference = medians(rigid[before[i]] - rigid[after[j]])
     return float(np.linalg.norm(difference, axis=1).mean())
 
 
@@ -66,21 +73,33 @@ def least_similarity(embeddings: Mapping[int, np.ndarray], window: tuple[int, in
     ``embeddings`` have length 1 and are given by frame. ``window`` and ``shot`` are spans ``(start, stop)``. NaN if the
     window has no embedding.
     """
-    known = {frame: each for frame, each in embeddings.items() if np.isfinite(each).all()}
-    looks = [each for frame, each in known.items() if window[0] <= frame < window[1]]
-    if not looks:
+    return similarity_to(usual_embedding(embeddings, shot), embeddings, window)
+
+
+def usual_embedding(embeddings: Mapping[int, np.ndarray], shot: tuple[int, int]) -> np.ndarray | None:
+    """The median ``[D]`` of the embeddings in ``shot``; None if it has none."""
+    looks = _within(embeddings, shot)
+    return np.median(looks, axis=0) if looks else None
+
+
+def similarity_to(usual: np.ndarray | None, embeddings: Mapping[int, np.ndarray], window: tuple[int, int]) -> float:
+    """As :func:`least_similarity`, with the ``usual`` embedding of the shot."""
+    if usual is None or not (looks := _within(embeddings, window)):
         return float("nan")
-    median = np.median([each for frame, each in known.items() if shot[0] <= frame < shot[1]], axis=0)
-    return float(min(np.stack(looks) @ median) / max(float(np.linalg.norm(median)), 1e-9))
+    return float(min(np.stack(looks) @ usual) / max(float(np.linalg.norm(usual)), 1e-9))
 
 
-def _manner(record: LandmarkRecord, frames: np.ndarray) -> np.ndarray:
-    """How ``frames[n]`` show a head, whoever's it is: pose, distance and expression on one scale, ``[n, 54]`` degrees."""
-    yaw_pitch = head_pose_deg(record.pose[frames])[:, :2]
-    distance = np.log(-record.pose[frames, 2, 3])[:, None]
+def manners(record: LandmarkRecord) -> np.ndarray:
+    """How each frame shows a head, whoever's it is: pose, distance and expression on one scale, ``[T, 54]`` degrees."""
+    pose = np.where(record.found[:, None, None], record.pose, np.nan)
+    distance = np.log(-pose[:, 2, 3])[:, None]
     return np.concatenate(
-        [yaw_pitch, _DISTANCE_DEG * distance, _EXPRESSION_DEG * record.blendshapes[frames, 1:]], axis=1
+        [head_pose_deg(pose)[:, :2], _DISTANCE_DEG * distance, _EXPRESSION_DEG * record.blendshapes[:, 1:]], axis=1
     )
+
+
+def _within(embeddings: Mapping[int, np.ndarray], span: tuple[int, int]) -> list[np.ndarray]:
+    return [each for frame, each in embeddings.items() if span[0] <= frame < span[1] and np.isfinite(each).all()]
 
 
 def _spread(frames: np.ndarray) -> np.ndarray:

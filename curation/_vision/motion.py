@@ -10,6 +10,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.angles import angular_speed_deg_s, geodesic_range_deg, head_pose_deg
 from faceloom.landmarks.mouth import expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
 
@@ -49,6 +50,26 @@ class MotionConfig(Section):
 
 _DEFAULTS = MotionConfig()
 
+MOTION_STATISTICS = (
+    "yaw_range_deg",
+    "pitch_range_deg",
+    "roll_range_deg",
+    "head_geodesic_range_deg",
+    "mouth_aspect_range",
+    "lip_gap_range_cm",
+    "jaw_open_range",
+    "expression_activity",
+    "yaw_p95_deg",
+    "pitch_median_deg",
+    "pitch_p95_deg",
+    "roll_p95_deg",
+    "pose_p95",
+    "speed_p95_deg_s",
+    "head_range_deg",
+    "motion_score",
+)
+"""The names that :func:`motion_statistics` gives."""
+
 
 def motion_statistics(
     points: np.ndarray,
@@ -65,24 +86,31 @@ def motion_statistics(
     canonical space. The others are ``blendshapes[T, 52]`` and ``pose[T, 4, 4]``. Frames without a face are NaN and are
     ignored. ``fps`` is the rate of the T frames.
     """
+    return statistics_of_motion(pose, mouth_aspect_ratio(points, width, height), lip_gap_cm(metric), blendshapes, fps)
+
+
+def statistics_of_motion(
+    pose: np.ndarray, aspect: np.ndarray, lip_gap: np.ndarray, blendshapes: np.ndarray, fps: float
+) -> dict[str, float]:
+    """As :func:`motion_statistics`, if the mouth's ``aspect[T]`` and ``lip_gap[T]`` in cm are known."""
     yaw, pitch, roll = head_pose_deg(pose).T
     # Absolute pitch depends on the height of the camera, so movement is measured from the median.
-    pitched = pitch - np.nanmedian(pitch)
-    aspect = mouth_aspect_ratio(points, width, height)
+    level = median(pitch)
+    pitched = pitch - level
     statistics = {
         "yaw_range_deg": _range(yaw),
         "pitch_range_deg": _range(pitch),
         "roll_range_deg": _range(roll),
         "head_geodesic_range_deg": geodesic_range_deg(pose),
         "mouth_aspect_range": _range(aspect),
-        "lip_gap_range_cm": _range(lip_gap_cm(metric)),
+        "lip_gap_range_cm": _range(lip_gap),
         "jaw_open_range": _range(jaw_open(blendshapes)),
         "expression_activity": expression_activity(blendshapes),
         "yaw_p95_deg": _p95(np.abs(yaw)),
-        "pitch_median_deg": float(np.nanmedian(pitch)),
+        "pitch_median_deg": level,
         "pitch_p95_deg": _p95(np.abs(pitched)),
         "roll_p95_deg": _p95(np.abs(roll)),
-        "pose_p95": _p95(pose_ratio(pose)),
+        "pose_p95": _p95(_over_limits(yaw, pitched, roll)),
         "speed_p95_deg_s": _p95(angular_speed_deg_s(pose, fps)),
     }
     statistics["head_range_deg"] = max(statistics[f"{axis}_range_deg"] for axis in ("yaw", "pitch", "roll"))
@@ -93,12 +121,12 @@ def motion_statistics(
 def pose_ratio(pose: np.ndarray) -> np.ndarray:
     """The largest angle in each frame of ``pose[T, 4, 4]`` over its default limit, ``[T]``, with pitch from its median."""
     yaw, pitch, roll = head_pose_deg(pose).T
-    angles = (
-        yaw / _DEFAULTS.max_yaw_deg,
-        (pitch - np.nanmedian(pitch)) / _DEFAULTS.max_pitch_deg,
-        roll / _DEFAULTS.max_roll_deg,
-    )
-    return np.asarray(np.max(np.abs(angles), axis=0))
+    return _over_limits(yaw, pitch - median(pitch), roll)
+
+
+def _over_limits(yaw: np.ndarray, pitched: np.ndarray, roll: np.ndarray) -> np.ndarray:
+    angles = yaw / _DEFAULTS.max_yaw_deg, pitched / _DEFAULTS.max_pitch_deg, roll / _DEFAULTS.max_roll_deg
+    return np.asarray(np.abs(angles).max(axis=0))
 
 
 def beyond_limits(pose: np.ndarray, fps: float, config: MotionConfig) -> np.ndarray:
@@ -108,7 +136,7 @@ def beyond_limits(pose: np.ndarray, fps: float, config: MotionConfig) -> np.ndar
     """
     yaw, pitch, roll = head_pose_deg(pose).T
     far = (np.abs(yaw) > config.max_yaw_deg) | (np.abs(roll) > config.max_roll_deg)
-    far |= np.abs(pitch - np.nanmedian(pitch)) > config.max_pitch_deg
+    far |= np.abs(pitch - median(pitch)) > config.max_pitch_deg
     fast = angular_speed_deg_s(pose, fps) > config.max_speed_deg_s
     return np.asarray(far | np.append(fast, False) | np.append(False, fast))
 
@@ -123,9 +151,8 @@ def motion_score(statistics: Mapping[str, float]) -> float:
 
 
 def _range(values: np.ndarray) -> float:
-    low, high = np.nanpercentile(values, [5, 95])
-    return float(high - low)
+    return percentile(values, 95) - percentile(values, 5)
 
 
 def _p95(values: np.ndarray) -> float:
-    return float(np.nanpercentile(values, 95))
+    return percentile(values, 95)

@@ -30,5 +30,5 @@ def stretches(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple
 
 def _around(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
     """The positions of the ascending ``times_s`` between two times, and of the nearest one on either side."""
-    first = max(0, int(np.searchsorted(times_s, start_s, side="right")) - 1)
-    return range(first, min(int(np.searchsorted(times_s, stop_s, side="left")) + 1, len(times_s)))
+    first = max(0, int(times_s.searchsorted(start_s, side="right")) - 1)
+    return range(first, min(int(times_s.searchsorted(stop_s, side="left")) + 1, len(times_s)))

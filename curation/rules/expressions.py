@@ -6,6 +6,8 @@ the output of :func:`as_json`, because every operation is an IEEE 754 operation 
 everything computed from NaN is NaN.
 """
 
+# ruff: noqa: ARG002 (all nodes are evaluated with the same arguments)
+
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -31,6 +33,10 @@ _OPERATIONS: dict[str, np.ufunc] = {
 
 class Expression:
     """A node of the tree. Nodes are made by the functions below, and by operators between nodes and numbers."""
+
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        """As :func:`evaluate`, but NumPy may warn, and a number may be one of NumPy's."""
+        raise TypeError(f"{self!r} is not an expression")
 
     def __add__(self, other: "Expression | float") -> "Expression":
         return Applied("+", (self, _node(other)))
@@ -72,12 +78,18 @@ class Constant(Expression):
 
     value: float
 
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        return self.value
+
 
 @dataclass(frozen=True)
 class Measured(Expression):
     """A statistic of the clip."""
 
     name: str
+
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        return statistics.get(self.name, np.nan)
 
 
 @dataclass(frozen=True)
@@ -86,6 +98,10 @@ class Setting(Expression):
 
     path: str
 
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        chosen = read_setting(settings, self.path)
+        return np.nan if chosen is None else float(chosen)
+
 
 @dataclass(frozen=True)
 class Applied(Expression):
@@ -93,6 +109,9 @@ class Applied(Expression):
 
     operation: str
     operands: tuple[Expression, ...]
+
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        return _OPERATIONS[self.operation](*[operand._value(statistics, settings) for operand in self.operands])
 
 
 @dataclass(frozen=True)
@@ -114,6 +133,11 @@ class Where(Expression):
     then: Expression
     otherwise: Expression
 
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        low, high, then, otherwise = (part._value(statistics, settings) for part in _parts(self))
+        chosen = np.where(low < high, then, otherwise)
+        return np.where(np.isnan(low) | np.isnan(high), np.nan, chosen)[()]
+
 
 @dataclass(frozen=True)
 class Choice(Expression):
@@ -121,6 +145,9 @@ class Choice(Expression):
 
     path: str
     options: tuple[tuple[str, Expression], ...]
+
+    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+        return dict(self.options)[read_setting(settings, self.path)]._value(statistics, settings)
 
 
 def constant(value: float) -> Expression:
@@ -165,7 +192,7 @@ def evaluate(expression: Expression, statistics: Mapping[str, Number], settings:
     that is an array.
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
-        value = _value(expression, statistics, settings)
+        value = expression._value(statistics, settings)
     return value if isinstance(value, np.ndarray) else float(value)
 
 
@@ -213,26 +240,6 @@ def as_json(expression: Expression) -> Any:
             return ["where", *map(as_json, _parts(expression))]
         case Applied(operation, operands):
             return [operation, *map(as_json, operands)]
-    raise TypeError(f"{expression!r} is not an expression")
-
-
-def _value(expression: Expression, statistics: Mapping[str, Number], settings: Section) -> Any:
-    match expression:
-        case Constant(value):
-            return value
-        case Measured(name):
-            return statistics.get(name, np.nan)
-        case Setting(path):
-            chosen = read_setting(settings, path)
-            return np.nan if chosen is None else float(chosen)
-        case Choice(path, options):
-            return _value(dict(options)[read_setting(settings, path)], statistics, settings)
-        case Where():
-            low, high, then, otherwise = (_value(part, statistics, settings) for part in _parts(expression))
-            chosen = np.where(low < high, then, otherwise)
-            return np.where(np.isnan(low) | np.isnan(high), np.nan, chosen)[()]
-        case Applied(operation, operands):
-            return _OPERATIONS[operation](*(_value(operand, statistics, settings) for operand in operands))
     raise TypeError(f"{expression!r} is not an expression")
 
 

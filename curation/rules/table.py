@@ -10,6 +10,8 @@ from functools import cache
 from math import isnan
 from typing import Any, get_args
 
+import numpy as np
+
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
 from faceloom.curation.rules.expressions import (
@@ -20,7 +22,6 @@ from faceloom.curation.rules.expressions import (
     as_json,
     choice,
     constant,
-    evaluate,
     maximum,
     minimum,
     nodes,
@@ -188,15 +189,16 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
 def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Rejected | None:
     """The first rule, in order of cost, that the statistics break; None if they break none.
 
-    Rules whose statistics are missing or NaN are skipped, so this can be called after every step.
+    Rules whose statistics are missing or NaN are skipped, so this can be called after every step. No statistic is
+    read that only later rules need.
     """
-    for rule in rules_under(config):
-        value = float(evaluate(rule.value, statistics, config))
-        threshold = float(evaluate(rule.threshold, statistics, config))
-        if isnan(value) or isnan(threshold):
-            continue
-        if value > threshold if rule.at_most else value < threshold:
-            return Rejected(rule.name, value, threshold)
+    with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
+        for rule in rules_under(config):
+            if isnan(value := float(rule.value._value(statistics, config))):
+                continue
+            threshold = float(rule.threshold._value(statistics, config))
+            if value > threshold if rule.at_most else value < threshold:  # never with a threshold of NaN
+                return Rejected(rule.name, value, threshold)
     return None
 
 

@@ -11,7 +11,7 @@ import pytest
 from faceloom import config as configs
 from faceloom.building._recipe import Recipe
 from faceloom.curation._framing.export_crop import Subject, face_in
-from faceloom.curation._select.candidates import _crop
+from faceloom.curation._select.trial import _crop
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure

@@ -1,0 +1,93 @@
+"""The tiling of a made-up track, without footage or measures."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from scipy.spatial.transform import Rotation
+
+from faceloom.config import load
+from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._analyse.track import Track
+from faceloom.curation._framing.crop import CropWindow
+from faceloom.curation._select import trial
+from faceloom.curation._select.candidates import FollowedClip, candidates
+from faceloom.curation._select.tiles import tile
+from faceloom.curation._vision.character import Cast
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks.geometry import metric_landmarks
+from faceloom.landmarks.mouth import lip_gap_cm
+from faceloom.landmarks.record import LandmarkRecord
+from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
+
+SIZE, COUNT = (1280, 720), 300
+CONFIG = load(CurationConfig, None, ["window.tile=true", "window.frames=30", "window.min_frames=24"])
+
+
+@pytest.fixture(scope="module")
+def clip():
+    """A head that sways, and in turn is blurred, looks away, is covered and keeps still."""
+    frames = np.arange(COUNT)
+    yaw, sharpness = 12 * np.sin(frames / 3), np.full(COUNT, 1000.0)
+    skin, forehead = np.full((2, COUNT, 20, 3), 100, np.float16)
+    sharpness[40:75], yaw[110:130], skin[170:182], yaw[200:255] = 0, 60, 200, 0
+    yaw[150:200] /= 2
+    poses = np.tile(np.eye(4), (COUNT, 1, 1))
+    poses[:, :3, :3], poses[:, :3, 3] = Rotation.from_euler("y", yaw[:, None], degrees=True).as_matrix(), (3, 0, -45)
+    points = np.stack([photograph(HEAD, pose, *SIZE) for pose in poses]).astype(np.float32)
+    points[[10, 270]] = np.nan
+    pose, rigid = metric_landmarks(points, *SIZE, CANONICAL, only=CANONICAL.basis)
+    record = LandmarkRecord(points, np.zeros((COUNT, 52), np.float32), pose, np.isfinite(pose[:, 0, 0]), *SIZE)
+    looks = {int(frame): np.array([0.6, 0.8]) for frame in frames[::6]}
+    track = Track(record, rigid, frames < 0, np.full(COUNT, 50.0), sharpness, skin, forehead, looks, {}, 0, 0, 0, [])
+    census = Census(Cast(frames[::6] / 12, [None] * 50, [[]] * 50), (0, 0, *SIZE), np.zeros(50, bool), SIZE, [], 0.0)
+    sampling = Sampling(frames, frames / 12, 12.0, COUNT / 12)
+    return FollowedClip("clip", sampling, census, frames >= 0, track, CANONICAL, [], {})
+
+
+def judge(clip, **statistics):
+    def broken(window):
+        return first_failure(statistics | window.statistics, CONFIG)
+
+    return SimpleNamespace(clip=clip, config=CONFIG, statistics=statistics, broken=broken, complete=lambda each: each)
+
+
+@pytest.mark.parametrize("neighbours", [None, []])
+def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip, neighbours):
+    full, brief = (tile(judge(replace(clip, neighbours=neighbours)), brief) for brief in (False, True))
+    assert len(full.windows) >= 3
+    assert [(w.start, w.stop, w.crop, w.statistics) for w in brief.windows] == [
+        (w.start, w.stop, w.crop, w.statistics) for w in full.windows
+    ]
+    assert [loss and loss.rule for loss in brief.losses] == [loss and loss.rule for loss in full.losses]
+    assert {loss.rule.rule for loss in full.losses if loss} >= {"blurred", "yaw", "occluded", "motion"}
+
+
+def test_a_window_is_judged_by_its_own_size_and_not_by_that_in_the_clip(clip):
+    assert tile(judge(clip, face_height_px=1.0), brief=True).windows
+
+
+def test_a_brief_tiling_computes_nothing_that_only_later_rules_need(clip, monkeypatch):
+    blurred = replace(clip, track=replace(clip.track, sharpness=np.zeros(COUNT)))
+    monkeypatch.delattr(trial, "statistics_of_motion")
+    monkeypatch.delattr(trial, "occluded")
+    assert "blurred" in {loss.rule.rule for loss in tile(judge(blurred), brief=True).losses}
+
+
+def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
+    tried = trial.Trial(clip, (0, COUNT), (0, 30), CONFIG)
+    groups = (tried._framing, tried._quality, tried._identity, tried._motion, tried._occlusion)
+    assert tried.statistics() == {name: value for group in groups for name, value in group.items()}
+    assert candidates(clip, CONFIG)[0].statistics == tried.statistics()
+
+
+def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
+    for x, start in [(100, 0), (100, 3), (100, 6), (100, 33), (100, 20), (104, 23), (104, 200), (104, 229), (104, 270)]:
+        pose, gaps_cm = clip._per_frame.facing(CropWindow(x, 0, 1080, 720, "wide", (0, 1280)), (start, start + 30))
+        centred = clip.track.record.points[start : start + 30] - [(x + 540) / 1280, 0.5, 0] + [0.5, 0.5, 0]
+        expected = metric_landmarks(centred, *SIZE, CANONICAL)
+        np.testing.assert_array_equal(pose, expected.pose)
+        np.testing.assert_array_equal(gaps_cm, lip_gap_cm(expected.points))
