@@ -22,7 +22,7 @@ import psutil
 import pytest
 
 from tests.e2e.command import kill_with_descendants
-from tests.waiting import free_port, wait_for
+from tests.waiting import reserved_port, wait_for
 
 NODES = ("first", "second")
 _TIMEOUT_S = 600
@@ -176,7 +176,7 @@ def _configure(folder: Path) -> None:
         (folder / f"gpu{number}").symlink_to(os.devnull)
     (folder / "gres.conf").write_text(f"Name=gpu File={folder}/gpu[0-1]\n")
     host = socket.gethostname().partition(".")[0]
-    nodes = "\n".join(f"NodeName={node} NodeHostname={host} Port={free_port()}" for node in NODES)
+    nodes = "\n".join(f"NodeName={node} NodeHostname={host} Port={reserved_port()}" for node in NODES)
     (folder / "slurm.conf").write_text(
-        _CONFIGURATION.format(folder=folder, host=host, port=free_port(), user=getpass.getuser(), nodes=nodes)
+        _CONFIGURATION.format(folder=folder, host=host, port=reserved_port(), user=getpass.getuser(), nodes=nodes)
     )

@@ -28,7 +28,7 @@ from faceloom.errors import UserError
 from tests import videos
 from tests.animation.exports import save_export
 from tests.videos import write_image
-from tests.waiting import free_port
+from tests.waiting import reserved_port
 
 CONFIG = AnimateConfig.model_validate(
     {"steps": 5, "video": {"preset": "ultrafast"}, "load": {"device": "cpu"}, "app": {"max_mb": 1}}
@@ -64,7 +64,7 @@ def test_the_page_is_served_although_a_proxy_is_set(tmp_path, monkeypatch):
             monkeypatch.setenv(name, proxy)
         monkeypatch.delenv("no_proxy", raising=False)
         checkpoint = save_export(tmp_path / "model")
-        with serving(str(checkpoint), CONFIG, "127.0.0.1", free_port()) as address:
+        with serving(str(checkpoint), CONFIG, "127.0.0.1", reserved_port()) as address:
             direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
             assert b"Faceloom" in direct.open(address).read()
             assert {name: os.environ[name] for name in proxies} == proxies  # models may have to come through them
@@ -115,7 +115,7 @@ def test_from_an_upload_by_a_preview_to_a_video_that_plays(
     for module in (av, Image):
         monkeypatch.setattr(module, "open", lambda *given, **_: decoded.append(given) or pytest.fail("decoded here"))
     checkpoint = save_export(tmp_path / "model")
-    with serving(str(checkpoint), CONFIG, "127.0.0.1", free_port()) as address:
+    with serving(str(checkpoint), CONFIG, "127.0.0.1", reserved_port()) as address:
         context = browser.new_context(viewport={"width": 1280, "height": 900})
         context.set_default_timeout(1000 * _PATIENCE_S)  # ms
         page = context.new_page()

@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -33,7 +32,7 @@ from tests.clusters import add_node
 from tests.e2e.command import PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
 from tests.training.datasets import add_latents, write_base
 from tests.training.test_run import CONFIG, JOINT, MOTION, STEPS, metrics, tensors
-from tests.waiting import wait_for
+from tests.waiting import reserved_port, wait_for
 
 pytestmark = pytest.mark.e2e
 TIMEOUT_S = 300.0
@@ -176,7 +175,7 @@ def test_a_rank_of_torchrun_that_is_killed_ends_the_job_which_goes_on_from_its_l
         "--nproc-per-node",
         "2",
         "--master-port",
-        str(free_port()),
+        str(reserved_port()),
         "-m",
         "faceloom.training",
     )
@@ -206,12 +205,6 @@ def ranks(torchrun: psutil.Process) -> dict[str, psutil.Process]:
         with suppress(psutil.Error, KeyError):
             found[child.environ()["RANK"]] = child
     return found
-
-
-def free_port() -> int:
-    with socket.socket() as free:
-        free.bind(("localhost", 0))
-        return int(free.getsockname()[1])
 
 
 @pytest.mark.slow

@@ -1,6 +1,5 @@
 import gc
 import itertools
-import os
 import threading
 import time
 from pathlib import Path
@@ -231,10 +230,9 @@ SECOND_PROCESS = {
 }
 
 
-def first_batches(root: Path, process: int, port: int, results: object) -> None:
+def first_batches(root: Path, process: int, store: str, results: object) -> None:
     """One of two processes: what comes of a loader in each of the cases above."""
-    os.environ |= {"MASTER_ADDR": "127.0.0.1", "MASTER_PORT": str(port)}
-    torch.distributed.init_process_group("gloo", rank=process, world_size=2)
+    torch.distributed.init_process_group("gloo", init_method=store, rank=process, world_size=2)
     samples = ShardedDataset(root, ["pose.npy"])
     for case, second in SECOND_PROCESS.items():
         arguments = {"seed": 3, "rank": 0} | (second if process else {})
@@ -248,11 +246,11 @@ def first_batches(root: Path, process: int, port: int, results: object) -> None:
 
 
 @pytest.fixture(scope="module")
-def distributed(root: Path) -> dict[str, list[object]]:
+def distributed(root: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[object]]:
     """What each of two processes got, by case."""
     results = FORKS.SimpleQueue()
-    port = torch.distributed.TCPStore("127.0.0.1", 0, is_master=True).port
-    processes = [FORKS.Process(target=first_batches, args=(root, process, port, results)) for process in range(2)]
+    store = (tmp_path_factory.mktemp("ranks") / "store").as_uri()
+    processes = [FORKS.Process(target=first_batches, args=(root, process, store, results)) for process in range(2)]
     for process in processes:
         process.start()
     for process in processes:

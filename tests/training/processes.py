@@ -3,7 +3,6 @@
 import gc
 import os
 import signal
-import socket
 import sys
 import time
 import traceback
@@ -15,6 +14,7 @@ from typing import Any
 import torch
 
 from tests.forks import FORKS
+from tests.waiting import reserved_port
 
 
 @dataclass(frozen=True)
@@ -57,9 +57,7 @@ class Ranks:
 def start_ranks(folder: Path, world: int, function: Callable[..., Any], *arguments: Any) -> Ranks:
     """Begin ``function(*arguments)``, a function of a module, as each rank of ``world``, in torchrun's environment."""
     folder.mkdir(parents=True, exist_ok=True)
-    with socket.socket() as free:
-        free.bind(("localhost", 0))
-        port = free.getsockname()[1]
+    port = reserved_port()
     processes = []
     for rank in range(world):
         place = {"RANK": rank, "LOCAL_RANK": rank, "WORLD_SIZE": world, "MASTER_ADDR": "localhost", "MASTER_PORT": port}

@@ -30,7 +30,7 @@ from faceloom.training.stage import Stage
 from tests.s3 import BUCKET, Endpoint
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
-from tests.waiting import free_port
+from tests.waiting import reserved_port
 
 CONFIG: dict[str, Any] = {
     "dtype": "fp32",
@@ -98,7 +98,7 @@ def stopped_step(stage: Stage, take_step: Any, number: int, at: int, batches: An
 def run(folder: Path, world: int, jobs: Sequence[Job], stops: Sequence[int | None] | None = None) -> list[bool]:
     """Whether each of ``jobs`` was taken to its end, on ``world`` ranks one after the other."""
     stops = stops or [None] * len(jobs)
-    ports = [free_port() for _ in jobs]
+    ports = [reserved_port() for _ in jobs]
     by_rank = run_ranks(folder, world, trained, jobs, ports, stops, timeout_s=400)
     assert by_rank == by_rank[:1] * world
     return list(by_rank[0])
