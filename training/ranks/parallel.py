@@ -57,8 +57,8 @@ def start(config: ParallelConfig) -> World:
     The ranks come from the environment of ``torchrun`` or from an existing process group (Ray Train's). Without either, this
     process is the only rank. GPU memory is exchanged through NCCL, host memory through gloo.
 
-    Raises :class:`UserError` if ranks are missing after ``init_timeout_s``, naming them, and if a machine has fewer GPUs
-    than ranks.
+    Raises :class:`UserError` if ranks are missing after ``init_timeout_s``, naming them, if the port at which they
+    meet is in use, and if a machine has fewer GPUs than ranks.
     """
     local_rank = int(os.environ.get("LOCAL_RANK", "0"))
     device = _device(local_rank)
@@ -171,7 +171,12 @@ def _meet(device: torch.device, timeout_s: float) -> None:
         # torch's own rendezvous cannot say which ranks are missing.
         store: Store = TCPStore(host, port, world, serves, timeout, wait_for_workers=False)
     except RuntimeError as error:
-        raise UserError(f"rank {rank} found no other rank at {host}:{port} within {timeout_s:g} s: {error}") from error
+        if serves:
+            raise UserError(_cannot_serve(host, port, error)) from error
+        raise UserError(
+            f"rank {rank} found no other rank at {host}:{port} within {timeout_s:g} s: {error}; see the output of rank 0, "
+            "and check MASTER_ADDR and MASTER_PORT"
+        ) from error
     # When torchrun restarts its workers, they find the store of their predecessors.
     store = PrefixStore(f"faceloom/{os.environ.get('TORCHELASTIC_RESTART_COUNT', 0)}", store)
     try:
@@ -201,6 +206,19 @@ def _wait_for_all(store: Store, rank: int, world: int, timeout_s: float) -> None
                 "start every node with the same --nnodes and --nproc-per-node (parallel.init_timeout_s sets the wait)"
             )
         time.sleep(0.1)
+
+
+def _cannot_serve(host: str, port: int, error: Exception) -> str:
+    # torch gives the reason only as text.
+    if "address already in use" in str(error).lower():
+        return (
+            f"port {port} is in use on {socket.gethostname()}, so the ranks cannot meet there; end the program that uses "
+            "it, or set MASTER_PORT to a free port for all ranks (torchrun: --master-port)"
+        )
+    return (
+        f"rank 0, on {socket.gethostname()}, cannot wait for the others at {host}:{port}: {error}; set MASTER_ADDR to "
+        "this machine and MASTER_PORT to a free port"
+    )
 
 
 def _unreachable(rank: int, world: int, timeout_s: float, error: Exception) -> str:

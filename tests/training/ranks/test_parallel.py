@@ -1,7 +1,12 @@
+import itertools
 import os
 import re
+import socket
+import time
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -11,6 +16,7 @@ from diffusers import CogVideoXTransformer3DModel
 from torch import Tensor, nn
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import allreduce_hook
 
+import faceloom.training.ranks.parallel
 from faceloom.errors import UserError
 from faceloom.training.config import ParallelConfig
 from faceloom.training.ranks.parallel import Strategy, World, accumulation, clip_grad_norm, finish, parallelize, start
@@ -323,19 +329,43 @@ def test_replicas_that_do_not_divide_the_ranks_are_refused(tmp_path: Path) -> No
     assert "parallel.replicas is 3" in run_ranks(tmp_path, 2, three_replicas_rank)[0]
 
 
-def one_rank_missing() -> str:
+def refusal(config: ParallelConfig = PLAIN, **variables: str) -> str:
+    os.environ |= variables
+    with pytest.raises(UserError) as error:
+        start(config)
+    return str(error.value)
+
+
+def one_rank_missing(came: Path) -> str:
+    """The clock of rank 0 stands still until rank 2 waits for the others, and then races."""
     if os.environ["RANK"] == "1":
         return ""
-    try:
-        start(ParallelConfig(init_timeout_s=20))  # rank 2 must come in time on a busy machine, too
-    except UserError as error:
-        return str(error)
-    return ""
+    clock = faceloom.training.ranks.parallel.time = SimpleNamespace(monotonic=time.monotonic, sleep=time.sleep)
+    if os.environ["RANK"] == "0":
+        seconds = itertools.count(step=100)
+        clock.monotonic = lambda: next(seconds) if came.exists() else 0
+    else:
+        clock.sleep = lambda seconds: (came.touch(), time.sleep(seconds))
+    return refusal(ParallelConfig(init_timeout_s=200))
 
 
 def test_a_rank_that_does_not_come_is_named(tmp_path: Path) -> None:
-    message = run_ranks(tmp_path, 3, one_rank_missing, timeout_s=180)[0]
-    assert re.search(r"1 of 3 ranks did not start within 20 s: 1;", message)
+    message = run_ranks(tmp_path, 3, one_rank_missing, tmp_path / "came")[0]
+    assert "1 of 3 ranks did not start within 200 s: 1;" in message
+
+
+def test_a_port_that_is_in_use_is_named_without_waiting_for_the_others(tmp_path: Path) -> None:
+    patient = ParallelConfig(init_timeout_s=3600)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        (message,) = run_ranks(tmp_path, 1, partial(refusal, patient, WORLD_SIZE="2", MASTER_PORT=str(port)))
+    assert message.startswith(f"port {port} is in use on {socket.gethostname()}")
+    assert "set MASTER_PORT to a free port" in message
+
+
+def test_a_rank_that_finds_nobody_points_to_the_first(tmp_path: Path) -> None:
+    (message,) = run_ranks(tmp_path, 1, partial(refusal, ParallelConfig(init_timeout_s=0.1), WORLD_SIZE="2", RANK="1"))
+    assert re.match(r"rank 1 found no other rank at localhost:\d+ within 0.1 s: .*output of rank 0", message, re.DOTALL)
 
 
 def alone() -> World:
