@@ -44,7 +44,7 @@ def test_running_out_of_memory_is_not_blamed_on_a_damaged_file(apart):
 
 
 def test_a_file_that_takes_for_ever_is_given_up():
-    apart = Apart(obedient, "answer to", deadline_s=5)
+    apart = Apart(obedient, "answer to", deadline_s=20)
     before = apart.ask("x").split()[-1]
     apart._deadline_s = 0.3
     with pytest.raises(UserError, match=r"this took more than 0.3 s and was stopped"):

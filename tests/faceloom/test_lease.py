@@ -179,15 +179,17 @@ def test_a_driver_whose_storage_is_away_for_long_does_not_commit(path: Path, mon
             lease.check()
 
 
-def _race(path: str, begin: float, won: "multiprocessing.Queue[bool]") -> None:
-    time.sleep(max(0.0, begin - time.time()))
+def _race(path: str, together: threading.Barrier, won: "multiprocessing.Queue[bool]") -> None:
+    together.wait()
     try:
         with Lease(Path(path), "curate", renew_s=0.2, expiry_s=1.0) as lease:
             time.sleep(1.5)
             lease.check()
             won.put(True)
+            together.wait()  # a driver that is late would rightly get the lease after this one
     except UserError:
         won.put(False)
+        together.wait()
 
 
 @pytest.mark.parametrize("lockable", [True, False])
@@ -198,8 +200,8 @@ def test_of_drivers_that_race_one_wins(path: Path, lockable: bool, monkeypatch: 
         monkeypatch.setattr("faceloom.runtime.lease_file._locked", lambda _: False)
     fork = multiprocessing.get_context("fork")
     won: multiprocessing.Queue[bool] = fork.Queue()
-    begin = time.time() + 0.3
-    drivers = [fork.Process(target=_race, args=(str(path), begin, won)) for _ in range(5)]
+    together = fork.Barrier(5, timeout=120)
+    drivers = [fork.Process(target=_race, args=(str(path), together, won)) for _ in range(5)]
     for driver in drivers:
         driver.start()
     for driver in drivers:

@@ -7,6 +7,7 @@ import sys
 _AS_FOR_USERS = {"GLIBC_TUNABLES": ""}  # the other tests keep freed memory
 _START = """
 import time
+from faceloom.runtime import memory_limit
 from faceloom.runtime.memory_limit import MemoryLimitError, limit_memory, resident_mib
 limit_memory(int(resident_mib()) + 200)
 """
@@ -24,26 +25,25 @@ def _run(code: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_a_call_that_grows_beyond_the_limit_is_told_and_the_process_lives_on() -> None:
-    for _ in range(3):  # on a busy machine, the process may be killed before it can answer
-        done = _run("""
+    done = _run("""
+memory_limit._GRACE_S = 60  # a busy machine may take seconds to answer
 held = []
 try:
     while True:
-        held.append(b"x" * (20 << 20))
+        held.append(b"x" * (20 << 20) if len(held) < 20 else b"")
         time.sleep(0.05)
 except MemoryLimitError as error:
     held.clear()
     time.sleep(0.5)
     print("told", error)
 """)
-        if done.returncode != -9:
-            break
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("told the process uses more than")
 
 
 def test_a_process_that_does_not_listen_is_killed() -> None:
     done = _run("""
+memory_limit._GRACE_S = 0.5
 held = []
 while True:
     try:
