@@ -130,8 +130,9 @@ class Heartbeat:
 
     def _watch(self) -> None:
         while not self._ended.wait(self._every_s):
-            self._write()
+            # Taken first, so that a rank ends the run only after its record has told the others that it is overdue.
             now = self._now()
+            self._write()
             if self._beat().overdue(now):
                 # What this rank itself wrote may still be on its way.
                 others = [b for b in read_beats(self._folder) if b.rank != self._rank and b.rank < self._world]
