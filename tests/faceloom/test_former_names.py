@@ -70,7 +70,7 @@ def test_a_package_of_ones_own_wins_and_breaks_nothing_of_ours(tmp_path):
 def test_so_does_a_folder_of_ones_own_without_an_init_file(tmp_path):
     (tmp_path / "shards").mkdir()
     (tmp_path / "shards/mine.py").write_text("own = True\n")
-    (tmp_path / "shards/_format/stats.py").write_text("own = True\n")
+    (tmp_path / "shards/stats.py").write_text("own = True\n")
     code = (
         "import shards.mine, shards.stats, shards.loader, faceloom.shards._format.stats; "
         "print(shards.mine.own, shards.stats.own, shards.loader.__name__, faceloom.shards._format.stats.__name__)"
