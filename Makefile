@@ -6,6 +6,7 @@
 #                      this installs Slurm, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make lint          run ruff and mypy
+#   make docs          write the reference pages that come from the code: commands, settings and rules
 #   make bench         compare with other projects and with bare kernels
 # PYTHON=python3.12 make setup   uses another interpreter (3.11 or newer)
 
@@ -28,7 +29,7 @@ SLURM_PROGRAMS := munged slurmctld slurmd sbatch
 # Where a model's makers cannot be reached, as in CI, tests and demo take a third party's copy with the same sha256.
 models demo: export FACELOOM_THIRD_PARTY_MODELS ?= 1
 
-.PHONY: setup demo test test-quick test-slow test-lowest bench lint models machine browser slurm
+.PHONY: setup demo test test-quick test-slow test-lowest bench docs lint models machine browser slurm
 
 setup: $(VENV)/installed
 
@@ -101,6 +102,9 @@ test-lowest:
 
 bench: models
 	$(BIN)/python -m bench.curation
+
+docs: setup
+	$(BIN)/python -m docs.generate
 
 lint: setup
 	$(BIN)/ruff check .

@@ -18,7 +18,7 @@ for rule, clips in ask(dataset, query).rows:
 result = what_if_of(dataset, overrides=["motion.max_yaw_deg=30"])
 print("kept with a yaw of at most 30 degrees:", result.funnel(result.now)["kept", ""])
 
-# Every rule that one clip was asked, with its margin.
+# Every rule checked for one clip, with its margin.
 ((clip,),) = ask(dataset, "SELECT clip_id FROM ledger LIMIT 1").rows
 for asked in explain(dataset, clip).rules:
     print(f"{asked.rule:25} {asked.verdict:12} {asked.value} {'<=' if asked.at_most else '>='} {asked.threshold}")

@@ -1,4 +1,4 @@
-"""The scripts of ``examples/`` run, and the docs show them as they are."""
+"""The scripts of ``examples/`` run, and the docs link to them and show them as they are."""
 
 import re
 import shutil
@@ -57,8 +57,8 @@ def test_no_example_goes_untested() -> None:
 
 
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.name)
-def test_a_page_shows_the_example_as_it_is(path: Path) -> None:
-    shown = [
-        page for page in (ROOT / "docs").rglob("*.md") if f"```python\n{path.read_text()}```" in page.read_text("utf-8")
-    ]
-    assert len(shown) == 1, f"show examples/{path.name} in one page of docs/"
+def test_a_page_links_to_the_example_and_any_copy_is_current(path: Path) -> None:
+    manual = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
+    code = path.read_text()
+    assert f"/examples/{path.name})" in manual
+    assert manual.count(code.partition("\n")[0]) == manual.count(f"```python\n{code}```")

@@ -1,0 +1,21 @@
+"""Markdown from the plain text of help texts and docstrings, in which only `code` is marked up."""
+
+import re
+from collections.abc import Iterable, Sequence
+
+
+def text(plain: str) -> str:
+    """``plain`` on one line, with the characters escaped that Markdown would take for markup."""
+    parts = re.split(r"(`[^`]*`)", " ".join(plain.split()))
+    return "".join(part if part.startswith("`") else re.sub(r"([*<]|\](?=\())", r"\\\1", part) for part in parts)
+
+
+def paragraphs(plain: str) -> Iterable[str]:
+    """The paragraphs of ``plain``, with one sentence per line."""
+    return (re.sub(r"(?<=\.) (?=[A-Z`-])", "\n", text(paragraph)) for paragraph in plain.split("\n\n"))
+
+
+def table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    """A table of cells that are Markdown already."""
+    head, *body = ("| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in (headings, *rows))
+    return "\n".join([head, "|---" * len(headings) + "|", *body])

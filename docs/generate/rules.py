@@ -1,0 +1,65 @@
+"""The page of rules and statistics, from the rule table."""
+
+from collections.abc import Iterable, Iterator
+from math import isnan
+
+from docs.generate.formulas import formula
+from docs.generate.markdown import table, text
+from faceloom.curation.config import CurationConfig, added_measures
+from faceloom.curation.measure._loading.code import READY
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.rules.expressions import evaluate
+from faceloom.curation.rules.reasons import _WORDS
+from faceloom.curation.rules.statistics import STATISTICS
+from faceloom.curation.rules.table import RULES, Rule
+
+_OF_RULES = """\
+Rules are checked in this order, and the first that fails is the reason in the ledger.
+A rule is skipped if its statistic was not measured, or if its threshold is off.
+The scope says what the statistic describes: the file (`probe`), the `census`, the tracked face (`track`) or one `window`.
+[Filtering](../guides/filtering.md) shows how to change thresholds, and [how curation works](../design/curation.md) \
+explains the tests behind them."""
+_OF_STATISTICS = """\
+Each is a column of the [ledger](format.md#ledger).
+p95 is the 95th percentile over the frames of a window.
+Angles follow R = Ry(yaw)·Rx(pitch)·Rz(roll): positive yaw points the nose to the image's right, positive pitch looks \
+down, and positive roll is counter-clockwise in the image.
+Noise is how far the statistic moves on a [still face](../../bench/README.md#benchnoise_floor)."""
+_OF_MEASURES = """\
+These exist only if their [measure](../guides/measures.md) is added.
+Their rules come last, and are off until you set a threshold."""
+
+
+def page() -> Iterator[str]:
+    """The blocks of the page."""
+    yield from ("# Rules and statistics", "## Rules", _OF_RULES)
+    yield table(("rule", "scope", "reason if it fails", "passes if", "default"), map(_rule, RULES))
+    yield from ("## Statistics", _OF_STATISTICS)
+    rows = (
+        (f"`{each.name}`", each.scope, each.unit, text(each.meaning), "" if each.noise is None else f"{each.noise:g}")
+        for each in STATISTICS.values()
+    )
+    yield table(("statistic", "scope", "unit", "meaning", "noise"), rows)
+    yield from ("## Optional measures", _OF_MEASURES)
+    yield from _of_measures(added_measures({}, list(READY)).items())
+
+
+def _rule(rule: Rule) -> tuple[str, ...]:
+    default = float(evaluate(rule.threshold, {}, CurationConfig()))
+    condition = f"{formula(rule.value)} {'≤' if rule.at_most else '≥'} {formula(rule.threshold)}"
+    reason, unit = _WORDS[rule.name]
+    shown = "off" if isnan(default) else f"{default:.4g} {'' if unit == '%' else unit}".strip().replace(" °", "°")
+    return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, shown
+
+
+def _of_measures(measures: Iterable[tuple[str, Measure]]) -> Iterator[str]:
+    rules, columns = [], []
+    for name, measure in measures:
+        for limit in measure.limits:
+            sign = "≤" if limit.at_most else "≥"
+            condition = f"`{name}_{limit.statistic}` {sign} `measures.{name}.{limit.setting}`"
+            rules.append((f"`{name}_{limit.rule}`", text((limit.says or "").replace("{}", "…")), condition))
+        described = {**measure.statistics, **{key: ("text", meaning) for key, meaning in measure.text_columns.items()}}
+        columns += [(f"`{name}_{key}`", unit, text(meaning)) for key, (unit, meaning) in described.items()]
+    yield table(("rule", "reason if it fails", "passes if"), rules)
+    yield table(("column", "unit", "meaning"), columns)

@@ -1,0 +1,120 @@
+"""The page of settings, from the sections' docstrings, the recipe of ``build`` and the table of effects."""
+
+import json
+from collections.abc import Iterator
+from importlib import import_module
+from itertools import groupby
+from typing import Any
+
+from docs.generate.formulas import formula
+from docs.generate.markdown import table, text
+from faceloom.building._hardware import Hardware
+from faceloom.building._recipe import Recipe
+from faceloom.cli.settings import _CONFIGS
+from faceloom.config import Setting, leaves, load, settings_of, values
+from faceloom.curation.config import CurationConfig, added_measures
+from faceloom.curation.measure._loading.code import READY
+from faceloom.curation.rules.effects import EFFECTS, Effect
+
+_NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
+"""Large enough that every setting that follows the hardware leaves its default."""
+_TARGETS = ("musubi", "ltx2")
+
+_INTRODUCTION = """\
+Change a setting with `--set KEY=VALUE`, or in a file for `--config`, under the name of its command.
+`build` reads the part `curate`:
+
+```yaml
+extends: cpu            # optional: a packaged config from configs/
+curate:
+  motion:
+    max_yaw_deg: 35
+```
+
+`faceloom settings COMMAND` prints these lists, with the values that your options and hardware give."""
+_OF_CURATION = """\
+The two commands have the same settings, but [other defaults](../project/curate.md).
+An empty cell under `curate` means the same value as for `build`.
+`add` and `measure` read some of these settings too."""
+_OF_EFFECTS = """\
+A threshold can be checked again on the ledger.
+A setting that changes a measurement makes the statistics that depend on it stale, so they count as not measured.
+[`apply`](../guides/audit.md#apply-stricter-thresholds) refuses settings that change only the samples."""
+_KINDS = {"threshold": "a threshold", "measurement": "a measurement", "sample": "the samples", "nothing": "nothing"}
+
+
+def page() -> Iterator[str]:
+    """The blocks of the page."""
+    yield from ("# Settings", _INTRODUCTION, "## build and curate", _OF_CURATION)
+    yield from _of_curation()
+    yield from ("## What --for sets", "The settings in which two typical targets differ from a plain build.")
+    yield _of_targets()
+    yield from ("## What a change affects", _OF_EFFECTS)
+    yield table(("settings", "change", "because each", "stale only if"), map(_effect, EFFECTS))
+    for command, model in _CONFIGS.items():
+        if command != "curate":
+            yield f"## {command}"
+            yield from _of_command(command, model)
+
+
+def _value(value: Any) -> str:
+    value = round(value, 4) if isinstance(value, float) and value > 0.01 else value
+    return f"`{value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}`"
+
+
+def _of_curation() -> Iterator[str]:
+    builds = (Recipe().settings(Hardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
+    on_cpus, on_gpus = ({each.key: each.value for each in settings_of(build)} for build in builds)
+
+    def row(setting: Setting) -> tuple[str, ...]:
+        cpu, gpu = on_cpus[setting.key], on_gpus[setting.key]
+        build = _value(cpu) if cpu == gpu else f"{_value(cpu)}; with GPUs {_value(gpu)}"
+        if cpu == gpu == setting.value:
+            return f"`{setting.key}`", build, "", text(setting.meaning)
+        build = "fits the hardware" if setting.key.startswith("run.") else build
+        return f"`{setting.key}`", build, _value(setting.value), text(setting.meaning)
+
+    for section, settings in groupby(settings_of(CurationConfig()), lambda each: each.key.partition(".")[0]):
+        yield f"### {section}"
+        yield table(("setting", "`build`", "`curate`", "meaning"), map(row, settings))
+    measures = added_measures({}, list(READY))
+    yield _defaults([each for name, measure in measures.items() for each in settings_of(measure, f"measures.{name}.")])
+
+
+def _of_targets() -> str:
+    plain, *others = (leaves(values(Recipe(target).settings())) for target in (None, *_TARGETS))
+    keys = dict.fromkeys(key for other in others for key in other if other[key] != plain.get(key))
+    rows = ((f"`{key}`", *(_value(each.get(key)) for each in (plain, *others))) for key in keys)
+    return table(("setting", "plain", *(f"`--for {target}`" for target in _TARGETS)), rows)
+
+
+def _effect(effect: Effect) -> tuple[str, ...]:
+    keys = leaves(values(CurationConfig()))
+    is_section = {name for name in effect.settings if any(key.startswith(f"{name}.") for key in keys)}
+    names = ", ".join(f"`{name}.*`" if name in is_section else f"`{name}`" for name in effect.settings)
+    return names, _KINDS[effect.kind], text(effect.why), formula(effect.only) if effect.only is not None else ""
+
+
+def _of_command(command: str, model: str) -> Iterator[str]:
+    module, _, name = model.partition(":")
+    config = load(getattr(import_module(module), name), "skyreels_a1" if command == "train" else None)
+    settings = list(settings_of(config))
+    if command == "train":
+        yield "The values are those of its default config, `skyreels_a1`."
+    yield _defaults([each for each in settings if not each.key.startswith("stages.")])
+    if staged := [each for each in settings if each.key.startswith("stages.")]:
+        stages = [list(its) for _, its in groupby(staged, lambda each: each.key.split(".")[1])]
+        rows = (
+            (
+                f"`stages.NAME.{row[0].key.split('.', 2)[2]}`",
+                *(_value(each.value) for each in row),
+                text(row[0].meaning),
+            )
+            for row in zip(*stages, strict=True)
+        )
+        yield table(("setting", *(stage[0].key.split(".")[1] for stage in stages), "meaning"), rows)
+
+
+def _defaults(settings: list[Setting]) -> str:
+    rows = ((f"`{each.key}`", _value(each.value), text(each.meaning)) for each in settings)
+    return table(("setting", "default", "meaning"), rows)
