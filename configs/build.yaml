@@ -15,5 +15,7 @@ curate:
     own_turns: true              # default false; for a later export, since a sample alone is too short to judge sync
   face:
     encoder: siglip              # default patches
+  run:
+    store_analysis: true         # default false; for `build --reuse` and `what-if`
   measures:
     speaker: {}                  # who speaks when; it rejects nothing without limits

@@ -7,19 +7,21 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import compress
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom.curation._lengths import LENGTH, merged, read_lengths
+from faceloom.curation._lengths import LENGTH, merged, read_lengths, stored_lengths
 from faceloom.curation.additions import _READ_CLIPS, _ids
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import _LONGEST_H
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import SCHEMA, Clip, Manifest, record_batches
 from faceloom.shards._format.receipts import KeptOut
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import current
 
 _UNCUT = 1.5
@@ -44,8 +46,25 @@ class Pieces:
 
 def piece_s(config: CurationConfig) -> float:
     """The seconds in a piece: the whole number of windows that is nearest to ``video.piece_s``, rounded up to 1 ms."""
-    window_s = config.window.frames / config.video.fps
-    return math.ceil(round(max(1, round(config.video.piece_s / window_s)) * window_s * 1000, 6)) / 1000
+    return math.ceil(round(_piece_frames(config) / config.video.fps * 1000, 6)) / 1000
+
+
+def _piece_frames(config: CurationConfig) -> int:
+    video, frames = config.video, config.window.frames
+    return video.piece_frames or max(1, round(video.piece_s / (frames / video.fps))) * frames
+
+
+def same_pieces(dataset: Path, config: CurationConfig) -> list[str]:
+    """The setting, as ``--set`` takes it, with which ``config`` cuts long sources where ``dataset`` has cut them.
+
+    Empty if it does so anyway, if no source is long, or if ``config`` asks for other frames or pieces.
+    """
+    was = recorded_config(DatasetRecord.load(dataset).config)
+    alike = (was.video.fps, was.video.piece_s) == (config.video.fps, config.video.piece_s)
+    if not (alike and was.video.piece_s) or config.video.piece_frames or _piece_frames(was) == _piece_frames(config):
+        return []
+    long = stored_lengths(dataset)["seconds"] >= _UNCUT * min(piece_s(was), piece_s(config))
+    return [f"video.piece_frames={_piece_frames(was)}"] if long.any() else []
 
 
 def pieces_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, float]]:

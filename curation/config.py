@@ -103,6 +103,9 @@ class RunConfig(Section):
     block may always run, whatever it needs."""
     wait_s: float = Field(900.0, gt=0)
     """The run ends if a pool has clips but no worker for this many seconds. This gives an autoscaler time to add nodes."""
+    store_analysis: bool = False
+    """Whether shots, faces, landmarks and the results of measures are kept in the dataset's folder ``analysis``, for
+    ``build --reuse`` and ``what-if``."""
 
 
 class CurationConfig(Section):

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation._reused import Reuse
 from faceloom.curation._stretches import STRETCHES, Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
@@ -98,6 +99,10 @@ class Decision:
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
     """In the row of the clip of the manifest."""
+    _reuse: Reuse | None = None
+    """There, too, in a run that reuses an earlier build."""
+    _analysis: object = None
+    """There, too, in the driver: Ray's reference to the tables of the clip's analysis."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -136,11 +141,17 @@ def write_fragment(
     ``run`` is the configuration fingerprint of the run. A resumed run refuses fragments that have another one. ``own``
     are the statistics of added measures, which become the last columns but for their ``texts`` (meaning by column).
     """
+    write_table(ledger_path(root, part), _fragment(decisions, run, own, texts))
+
+
+def _fragment(
+    decisions: Sequence[Decision], run: str, own: Sequence[Statistic], texts: Mapping[str, str] | None
+) -> pa.Table:
     positions = iter(range(len(decisions)))
     rows = [row(d, next(positions) if isinstance(d.outcome, Kept) else None) for d in decisions]
     strings = [pa.field(name, pa.string(), metadata={"meaning": meaning}) for name, meaning in (texts or {}).items()]
     schema = pa.schema([*SCHEMA, *statistic_fields(own), *strings], {"rows": str(len(rows)), "run": run})
-    write_table(ledger_path(root, part), pa.Table.from_pylist(rows, schema))
+    return pa.Table.from_pylist(rows, schema)
 
 
 def write_telemetry(root: Path, part: int, decisions: Sequence[Decision]) -> None:

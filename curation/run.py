@@ -12,10 +12,13 @@ from typing import Any
 
 import ray
 
+from faceloom.curation._cut.finish import has_networks
 from faceloom.curation._lengths import store_lengths
+from faceloom.curation._pipeline.reuse import Earlier
+from faceloom.curation._reused import ReuseTally
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.footage.video import VideoError
-from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed, write_fragment, write_telemetry
+from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, _fragment, committed, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, _expected_samples, pool_sizes
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -27,11 +30,12 @@ from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
+from faceloom.shards._format.analysis import analysis_folders, remove_analysis, write_analysis
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.signatures import SIGNATURE_FOLDER, Signature, write_signatures
-from faceloom.shards._format.storage import read_bytes, remove_temporaries
+from faceloom.shards._format.storage import _table_bytes, read_bytes, remove_temporaries
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
@@ -40,15 +44,22 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 
 _BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
+_QUICK_BACKLOG = 20
+"""Without a network, a flow worker finishes about so many samples while another one would start."""
 _MOST_RETURNED = 16
 """Up to this ``window.most``, a call returns one object for each sample that there may be. Beyond, it returns a stream."""
 
 
 class Runner:
-    """The engine's procedure: carries out a :class:`CurationPlan` on the Ray cluster that this process is connected to."""
+    """The engine's procedure: carries out a :class:`CurationPlan` on the Ray cluster that this process is connected to.
 
-    def __init__(self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None]) -> None:
-        self._plan = plan
+    What an ``earlier`` build has analysed is not analysed again.
+    """
+
+    def __init__(
+        self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], earlier: Earlier | None = None
+    ) -> None:
+        self._plan, self._earlier, self._reused = plan, earlier, ReuseTally()
         self._sizes = sizes
         self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
@@ -74,7 +85,7 @@ class Runner:
         plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
         self.progress.decided = _clips_done(plan)
         folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
-        for folder in (plan.out, *(plan.out / name for name in folders)):
+        for folder in (plan.out, *(plan.out / name for name in folders), *analysis_folders(plan.out)):
             remove_temporaries(folder)
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
@@ -90,10 +101,10 @@ class Runner:
     def engine(self) -> Engine[Clip, Decision]:
         """The engine with its two pools. Nothing is started yet."""
         config, run = self._plan.config, self._plan.config.run
-        settings = ray.put(config)
+        settings, earlier = ray.put(config), ray.put(self._earlier)
 
         def face_worker() -> Any:
-            return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics)
+            return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics, earlier)
 
         def flow_worker() -> Any:
             return start_worker(FlowWorker, run.flow, settings, self._plan.record.fingerprints.get("face_tokens"))
@@ -101,7 +112,7 @@ class Runner:
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
             if streams:
                 return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
-            return worker.decide_as_objects.options(num_returns=1 + most).remote(clip)
+            return worker.decide_as_objects.options(num_returns=1 + most + run.store_analysis).remote(clip)
 
         def sizes(resources: Mapping[str, float]) -> tuple[int, int]:
             fitting = pool_sizes(run, resources, config)
@@ -120,6 +131,7 @@ class Runner:
             recycle_after=run.face.recycle_clips,
             needs=run.face.needs,
             close=lambda worker: worker._close.remote(),
+            attach=_with_analysis if run.store_analysis else None,
         )
         flow: PoolSpec[Clip, Decision] = PoolSpec(
             "flow",
@@ -129,6 +141,7 @@ class Runner:
             deadline_s=run.flow.deadline_s,
             recycle_after=run.flow.recycle_clips,
             needs=run.flow.needs,
+            backlog=0 if has_networks(config) else _QUICK_BACKLOG,
         )
         return Engine(
             self,
@@ -190,6 +203,8 @@ class Runner:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
         clip, failure = decision.clip, _failure(decision)
         self._watch.spent(decision.wall_s)
+        if decision._reuse is not None:
+            self._reused.add(decision._reuse)
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
@@ -245,6 +260,10 @@ def _finish(worker: Any, _clip: Clip, decision: Decision | None, draft: ray.Obje
     return list(worker.finish.options(num_returns=2).remote(decision, draft))
 
 
+def _with_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
+    return dataclasses.replace(decision, _analysis=tables)
+
+
 def _distinct(decisions: list[Decision], samples: list[ray.ObjectRef]) -> tuple[list[Decision], list[ray.ObjectRef]]:
     """Without those further windows that are also clips of the block, because spans of a manifest may overlap."""
     kept = iter(samples)
@@ -279,7 +298,7 @@ def _write_block(
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
 ) -> int:
-    """Write the shard, the telemetry and, last, the ledger fragment of one block. Returns the size of the shard in bytes.
+    """Write the files of one block, the ledger fragment last. Returns the size of the shard in bytes.
 
     Samples are fetched one at a time.
     """
@@ -289,5 +308,10 @@ def _write_block(
         layer = write_layer(folder, part, BASE_LAYER, fields)
         write_telemetry(folder, part, decisions)
         write_signatures(folder, part, list(_signatures(decisions).items()))
+        if analysed := [each._analysis for each in decisions if each._analysis is not None]:
+            fragment = _table_bytes(_fragment(decisions, run, own, texts))
+            write_analysis(folder, part, (ray.get(tables) or {} for tables in analysed), fragment)
+        else:
+            remove_analysis(folder, part)  # of a run that was killed before it committed this block
         write_fragment(folder, part, decisions, run, own, texts)
     return layer.bytes

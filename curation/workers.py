@@ -6,7 +6,7 @@ frames.
 """
 
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
 from typing import Any
@@ -14,13 +14,18 @@ from typing import Any
 import cv2
 import ray
 
-from faceloom._compat.steps.examine import FaceTools, Findings, Passed, examine, make_draft
 from faceloom.curation._analyse.sampling import pixels_in_span
+from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._cut.finish import FlowTools, finish
+from faceloom.curation._pipeline.clip import ClipPipeline, takes_every_second
 from faceloom.curation._pipeline.fetch import LocalSource, _Sources
-from faceloom.curation._pipeline.survey import is_surveyed
+from faceloom.curation._pipeline.reuse import Earlier
+from faceloom.curation._reused import Reuse
+from faceloom.curation._select.candidates import Candidate
+from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation._select.tiles import _MEASURED_STEP
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, own_measures
@@ -31,7 +36,9 @@ from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
+from faceloom.shards._format.analysis import Tables
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.transfers import attempts
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -42,7 +49,11 @@ class FaceWork:
     _opened: tuple[LocalSource, Probe | None, StepClock] | None = None
     """The clip that :meth:`allowance_s` opened. :meth:`decide` then need not fetch the file and read its container again."""
 
-    def __init__(self, config: CurationConfig, all_statistics: bool = False) -> None:
+    _earlier: Earlier | None = None
+    _analysis: Tables | None = None
+    """Of the clip that was decided last, if it is to be stored."""
+
+    def __init__(self, config: CurationConfig, all_statistics: bool = False, earlier: Earlier | None = None) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
         cv2.setNumThreads(1)
         if config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet:
@@ -50,7 +61,7 @@ class FaceWork:
 
             torch.set_num_threads(1)  # also because the last bits of a network's output may depend on it
         self._config = config
-        self._all_statistics = all_statistics
+        self._all_statistics, self._earlier = all_statistics, earlier
         bring_to_node(face_weights(config))
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config)
 
@@ -76,7 +87,7 @@ class FaceWork:
         self._opened = source, probed, clock
         per_gigapixel_s = self._config.run.face.deadline_s_per_gigapixel
         people = 1
-        if is_surveyed(clip, self._config):  # each person is followed, and all their frames may become samples
+        if takes_every_second(clip, self._config):  # each person is followed, and all their frames may become samples
             people = int(self._config.character.max_people) if self._config.character.each and clip.box is None else 1
             pixels += round(people * _span_s(clip, probed) * self._config.video.fps) * HEIGHT * WIDTH
         measuring_s = people * self._measuring_s(clip, probed)
@@ -85,7 +96,7 @@ class FaceWork:
     def _measuring_s(self, clip: Clip, probed: Probe) -> float:
         """What the added measures may take. If they reject every window, they see them all."""
         config = self._config
-        stride = _MEASURED_STEP if is_surveyed(clip, config) else config.window.stride
+        stride = _MEASURED_STEP if takes_every_second(clip, config) else config.window.stride
         windows = 1 + _span_s(clip, probed) * config.video.fps / stride
         return windows * (2 if config.window.longer_s else 1) * sum(own.window_s for own in own_measures(config))
 
@@ -108,44 +119,72 @@ class FaceWork:
         self._sources.close()
 
     def _decide_as_stream(self, clip: Clip) -> Iterator[Any]:
-        """The draft of each window as soon as it is made, and then the list of decisions. There may be any number."""
+        """The draft of each window as soon as it is made, any analysis to store, and then the list of decisions."""
         decisions = []
         for decision, draft in self._decisions(clip):
             decisions.append(decision)
             yield draft
+        yield from self._to_store()
         worn = resident_mib() > face_pool(self._config).recycle_mib
         yield [replace(decision, worn=worn) for decision in decisions]
 
     def _decide(
         self, source: LocalSource, probed: Probe | None, clock: StepClock
     ) -> Iterator[tuple[Decision, Draft | None]]:
-        clip, findings = source.clip, Findings({})
+        clip, config = source.clip, self._config
+        pipeline = store = reuse = None
+        self._analysis = None
         try:
             path = source.path(clock)
-            if self._config.video.piece_s:
-                with clock.step("probe"):
-                    probed = probed or self._sources.probe(path)
+            with clock.step("probe"):
+                probed = probed or self._sources.probe(path)
+                if config.video.piece_s:
                     _refuse_long(clip, probed)
-            examine(clip, self._tools, self._config, findings, clock, self._all_statistics, probed, path)
+                store, reuse = self._store_of(clip, probed)
+            pipeline = ClipPipeline(clip, self._tools, config, clock, store)
+            selection = pipeline.decide(probed, self._all_statistics)
+            outcome: Outcome | None = selection.rejected
         except Exception as error:
             if machine_is_at_fault(error):
                 raise  # the engine tries the clip on another worker
+            selection = replace(pipeline.selection, chosen=()) if pipeline else Selection()
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
-            outcome = findings.rejected or _failure(clip, clock, error, source.told)
-            yield _decision(clip, outcome, findings, clock), None
+            outcome = selection.rejected or _failure(clip, clock, error, source.told)
+        if pipeline is not None and config.run.store_analysis:
+            self._analysis = pipeline.analysis()
+        if reuse is not None and store is not None:
+            reuse = replace(reuse, reused=store.reused, computed=store.computed)
+        row = Decision(clip, Kept(), decoder=pipeline and pipeline.decoder, leap_marks=selection.leap_marks)
+        first = replace(row, stretches=selection.stretches, _reuse=reuse)
+        if outcome is not None:
+            yield _decided(first, outcome, selection.statistics, selection.window, clock), None
             return
-        if findings.passed is None:
-            assert findings.rejected is not None
-            yield _decision(clip, findings.rejected, findings, clock), None
-            return
-        passed = findings.passed
-        for number in range(len(passed.windows)):
-            yield self._draft(source, number, passed, findings, StepClock() if number else clock)
+        assert pipeline is not None
+        for number, chosen in enumerate(selection.chosen):
+            own = replace(row, of_clip=clip.clip_id, window=number) if number else first
+            yield _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
+
+    def _store_of(self, clip: Clip, probed: Probe) -> tuple[Store | None, Reuse | None]:
+        """The clip's store, if its analysis is kept or reused; and what an earlier build has for it."""
+        if self._earlier is None and not self._config.run.store_analysis:
+            return None, None
+        source = self._sources.identity(probed)
+        if self._earlier is None:
+            return Store(clip.clip_id, source), None
+        with attempts(self._config.storage):
+            tables, reuse = self._earlier.find(clip.clip_id, source)
+        return Store(clip.clip_id, source, tables), reuse
+
+    def _to_store(self) -> list[Tables | None]:
+        """The last clip's analysis as the only element, if the run stores that."""
+        analysis, self._analysis = self._analysis, None
+        return [analysis] if self._config.run.store_analysis else []
 
     def decide_as_objects(self, clip: Clip) -> list[Any]:
         """Like :meth:`decide`, in a form that Ray can split into objects.
 
-        The list holds the decisions, then the draft of each window, filled up with None to ``window.most``.
+        The list holds the decisions, then the draft of each window, filled up with None to ``window.most``. With
+        ``run.store_analysis``, the analysis comes last.
         """
         decided = self.decide(clip)
         drafts = [draft for _, draft in decided]
@@ -154,41 +193,8 @@ class FaceWork:
             [replace(decision, worn=worn) for decision, _ in decided],
             *drafts,
             *[None] * (self._config.window.most - len(drafts)),
+            *self._to_store(),
         ]
-
-    def _draft(
-        self, source: LocalSource, number: int, passed: Passed, findings: Findings, clock: StepClock
-    ) -> tuple[Decision, Draft | None]:
-        """The decision and the draft of one window. If it fails, the other windows are not affected."""
-        manifest_clip = source.clip
-        clip, window = passed.clip_of(manifest_clip, number), passed.windows[number]
-        if findings.several and clip.person_id is not None and clip.may_show is None:
-            clip = replace(clip, person_id=None, may_show=clip.person_id)
-        draft = None
-        outcome: Outcome = Kept()
-        try:
-            draft = make_draft(clip, window, passed, self._tools, self._config, clock)
-        except Exception as error:
-            if machine_is_at_fault(error):
-                raise
-            outcome = _failure(clip, clock, error, source.told)
-        decision = _decision(clip, outcome, findings, clock)
-        if (lane := passed._part_of(window)._lane) is not None:
-            first = next(at for at, part in enumerate(passed._parts) if part._lane is lane)
-            track = passed.clip_of(manifest_clip, first).clip_id
-            decision = replace(decision, track=track, lane=lane.number, signature=lane.signature)
-        if number:
-            statistics = findings.statistics | window.statistics if lane is None else window.statistics
-            decision = replace(
-                decision,
-                statistics=statistics,
-                text_boxes=window.text_boxes,
-                texts=window.texts,
-                of_clip=manifest_clip.clip_id,
-                window=number,
-                stretches=None,
-            )
-        return decision, draft
 
 
 class FlowWork:
@@ -252,16 +258,29 @@ def _refuse_long(clip: Clip, probed: Probe) -> None:
         )
 
 
-def _decision(clip: Clip, outcome: Outcome, findings: Findings, clock: StepClock) -> Decision:
-    return Decision(
-        *(clip, outcome, findings.statistics, findings.decoder, clock.wall_s, clock.cpu_s),
-        leap_marks=findings.leap_marks,
-        signature=findings.signature,
-        text_boxes=findings.text_boxes,
-        texts=findings.texts,
-        traceback=clock.traceback,
-        stretches=findings.stretches,
-    )
+def _cut(
+    pipeline: ClipPipeline, chosen: Chosen, row: Decision, clock: StepClock, told: Callable[[str], str]
+) -> tuple[Decision, Draft | None]:
+    """The decision and the draft of one window. If it fails, the other windows are not affected."""
+    draft = None
+    outcome: Outcome = Kept()
+    try:
+        draft = pipeline.cut(chosen, clock)
+    except Exception as error:
+        if machine_is_at_fault(error):
+            raise
+        outcome = _failure(chosen.clip, clock, error, told)
+    row = replace(row, clip=chosen.clip, track=chosen.track, lane=chosen.lane.number, signature=chosen.signature)
+    return _decided(row, outcome, chosen.window.statistics, chosen.window, clock), draft
+
+
+def _decided(
+    row: Decision, outcome: Outcome, statistics: Mapping[str, float], window: Candidate | None, clock: StepClock
+) -> Decision:
+    if window is not None:
+        row = replace(row, text_boxes=window.text_boxes, texts=window.texts)
+    row = replace(row, wall_s=clock.wall_s, cpu_s=clock.cpu_s, traceback=clock.traceback)
+    return replace(row, outcome=outcome, statistics=dict(statistics))
 
 
 def _failure(clip: Clip, clock: StepClock, error: Exception, told: Callable[[str], str] = str) -> Failed:

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from faceloom.curation._analyse.looks import Borders, Looks, look_at
 from faceloom.curation._framing.crop import head_boxes
 from faceloom.curation._framing.neighbours import corners
-from faceloom.curation._vision.bars import BarFinder
 from faceloom.curation._vision.bystanders import Bystander, Kind, bystanders, without
 from faceloom.curation._vision.character import (
     Cast,
@@ -22,7 +22,7 @@ from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
-from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.landmarker import Box, Face, Region
 
 
 @dataclass(frozen=True)
@@ -68,26 +68,25 @@ def take_census(
     config: CurationConfig,
 ) -> Census:
     """The census of ``frames`` (uint8 RGB ``[H, W, 3]``), shown at ``times_s[N]``."""
-    bars, insets = BarFinder(), InsetFinder()
-    faces = []
-    size = (0, 0)
-    for frame in frames:
-        bars.add(frame)
-        insets.add(frame)
-        faces.append(finder.census(frame))
-        size = (frame.shape[1], frame.shape[0])
-    cast, content = find_cast(times_s, faces), bars.content()
-    aside = bystanders(cast, size, canonical, config.bystanders)
+    edges = InsetFinder()
+    looks = look_at(frames, times_s, finder, None, config.character, edges=edges)
+    return whole_census(looks, lambda face, _, content: (content, edges.support(face, content)), canonical, config)
+
+
+def whole_census(looks: Looks, borders: Borders, canonical: CanonicalFace, config: CurationConfig) -> Census:
+    """The census of the whole picture, with the face that fills most of it over time as the main character."""
+    cast, content = find_cast(looks.times_s, looks.faces), looks.content
+    aside = bystanders(cast, looks.size, canonical, config.bystanders)
     contest = contested(without(cast, aside), content[2] * content[3], config.character)
-    return Census(cast, content, contest, size, aside, _inset(insets, cast, content))
+    main = [face for face in cast.main if face is not None]
+    return Census(
+        cast, content, contest, looks.size, aside, borders(usual_box(main), None, content)[1] if main else 0.0
+    )
 
 
-def _inset(insets: InsetFinder, cast: Cast, content: Region) -> float:
-    boxes = np.array([[f.box.x0, f.box.y0, f.box.x1, f.box.y1] for f in cast.main if f is not None])
-    if not len(boxes):
-        return 0.0
-    # Medians, because an inset need not contain the whole path of someone who walks through the picture.
-    return insets.support(Box(*np.median(boxes, axis=0).tolist()), content)
+def usual_box(faces: Iterable[Face]) -> Box:
+    """The median, because an inset or a panel need not contain the whole path of someone who walks through the picture."""
+    return Box(*np.median(corners([face.box for face in faces]), axis=0).tolist())
 
 
 def clear_of_others(census: Census, times_s: np.ndarray, config: CurationConfig) -> np.ndarray:

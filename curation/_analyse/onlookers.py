@@ -1,17 +1,18 @@
 """Follows the people who get no sample, because their faces are too small or were not asked for. They may speak too."""
 
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
 
 import numpy as np
 
 from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._analyse.track import follow
+from faceloom.curation._analyse.store import NotAnalysed
 from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._vision.character import Cast
-from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot
 from faceloom.landmarks.geometry import CanonicalFace
 
@@ -20,26 +21,21 @@ _LEAST_LOOKS = 2  # what is seen only once is more often a hand or a pattern tha
 
 
 def onlookers(
-    followed: Sequence[Census],
-    probed: Probe,
-    sampling: Sampling,
-    reader: FrameReader,
-    finder: FaceFinder,
-    canonical: CanonicalFace,
-    config: CurationConfig,
+    followed: Sequence[Census], sampling: Sampling, footage: Footage, canonical: CanonicalFace, config: CurationConfig
 ) -> list[Shot]:
     """The others in the frames of ``sampling`` who are seen most. ``followed`` is its census, for each person who is
     followed.
 
     There are none unless the settings ask who speaks. Posters and mirror images do not count.
     """
+    probed = footage.part.probed
     if not (followed and probed.has_audio and (MEASURE in config.measures or config.sound.own_turns)):
         return []
     known = {id(face) for census in followed for face in census.cast.main}
     known |= {id(face) for census in followed for one in census.aside for face in one.faces.values()}
     # Somebody who is never seen together with these people is more often one of them, who has moved.
     together = {look for census in followed for look, face in enumerate(census.cast.main) if face is not None}
-    cast, size = followed[0].cast, followed[0].size
+    cast = followed[0].cast
     tracks = [
         track
         for track in cast.tracks
@@ -50,7 +46,8 @@ def onlookers(
         first_s, last_s = cast.times_s[[max(min(track) - 1, 0), min(max(track) + 1, len(cast.times_s) - 1)]]
         seen = np.flatnonzero((first_s <= sampling.times_s) & (sampling.times_s <= last_s))
         own = Cast(cast.times_s, [track.get(look) for look in range(len(cast.main))], [[] for _ in cast.main])
-        frames, times_s = reader.frames(sampling.indices[seen]), sampling.times_s[seen]
-        record = follow(frames, times_s, sampling.fps, own, finder, canonical, size, config, one_shot=True).record
-        shots.append(Shot(probed, times_s, sampling.fps, record, canonical))
+        frames = replace(sampling, indices=sampling.indices[seen], times_s=sampling.times_s[seen])
+        with suppress(NotAnalysed):  # the measures that would hear them are then guessed
+            record = footage.sightings(frames, own, one_shot=True, recognise=False).record
+            shots.append(Shot(probed, frames.times_s, sampling.fps, record, canonical))
     return shots

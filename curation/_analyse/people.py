@@ -1,46 +1,23 @@
 """The census of one shot, seen from each of its people."""
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
 
-from faceloom.curation._analyse.census import Census, _inset
-from faceloom.curation._framing.neighbours import Neighbour, corners
-from faceloom.curation._vision.bars import BarFinder
+from faceloom.curation._analyse.census import Census, usual_box
+from faceloom.curation._analyse.looks import Borders, Looks, least_area
+from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.bystanders import bystanders, without
 from faceloom.curation._vision.character import Cast, _linked, contested, find_cast
-from faceloom.curation._vision.faces import FaceFinder
-from faceloom.curation._vision.insets import InsetFinder
-from faceloom.curation._vision.panels import panel_of
-from faceloom.curation._vision.silhouettes import SilhouetteFinder, Silhouettes, lasting
+from faceloom.curation._vision.silhouettes import Silhouettes, lasting
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader
 from faceloom.landmarks.geometry import CanonicalFace
-from faceloom.landmarks.landmarker import Box, Face, Region
+from faceloom.landmarks.landmarker import Box, Face
 
 Faces = Mapping[int, Face]
 """One person's face, by census frame."""
-
-_CROWDED_LOOKS = 2
-
-
-@dataclass(frozen=True)
-class Looks:
-    """What the census frames of a shot at ``times_s[N]`` show. ``people`` is the most that one of them has.
-
-    The search ends at a crowd, so there may be fewer ``faces`` than times. ``beside`` has the silhouettes next to each
-    character's face, by its ``id``; None if they were not searched for.
-    """
-
-    times_s: np.ndarray
-    faces: list[list[Face]]
-    size: tuple[int, int]
-    content: Region
-    edges: InsetFinder
-    people: int
-    beside: Mapping[int, Sequence[Box]] | None
 
 
 @dataclass(frozen=True)
@@ -57,46 +34,19 @@ class Person:
     aside: str | None = None
 
 
-def look_at(
-    reader: FrameReader,
-    frames: Iterable[np.ndarray],
-    times_s: np.ndarray,
-    finder: FaceFinder,
-    silhouettes: SilhouetteFinder | None,
-    config: CurationConfig,
-) -> Looks:
-    """Find faces, silhouettes, bars and edges in ``frames`` of ``reader``."""
-    bars, edges, faces, counts, size = BarFinder(), InsetFinder(), [], [], (0, 0)
-    beside: dict[int, list[Box]] = {}
-    for frame in frames:
-        bars.add(frame)
-        edges.add(frame)
-        faces.append(finder.census(frame))
-        size = (frame.shape[1], frame.shape[0])
-        characters = [face for face in faces[-1] if face.box.area >= _least(faces[-1][0].box, size, config)]
-        counts.append(len(characters))
-        if len(counts) >= _CROWDED_LOOKS and min(counts[-_CROWDED_LOOKS:]) > config.character.max_people:
-            break
-        if silhouettes is not None:
-            beside |= silhouettes.beside(frame, characters)
-    people = max(map(min, counts, counts[1:]), default=counts[0])
-    content = (0, 0, *size) if reader.transparent else bars.content()
-    return Looks(times_s, faces, size, content, edges, people, None if silhouettes is None else beside)
-
-
 def people_of(
-    looks: Looks, canonical: CanonicalFace, config: CurationConfig, chosen: Sequence[float] | None
+    looks: Looks, borders: Borders, canonical: CanonicalFace, config: CurationConfig, chosen: Sequence[float] | None
 ) -> list[Person]:
     """Those to follow, in reading order: the one in the box ``chosen``, else each, or the main character."""
     if not (config.character.each or chosen):
         cast = find_cast(looks.times_s, looks.faces)
         own = {look: face for look, face in enumerate(cast.main) if face is not None}
-        return [_person(own, cast.tracks, looks, canonical, config, alone=True)] if own else []
+        return [_person(own, cast.tracks, looks, borders, canonical, config, alone=True)] if own else []
     tracks = _joined(_linked(looks.faces))
     if not tracks:
         return []
     people = [
-        _person(own, [other for other in tracks if other is not own], looks, canonical, config)
+        _person(own, [other for other in tracks if other is not own], looks, borders, canonical, config)
         for own in (_chosen(tracks, chosen, looks.size) if chosen else _large(tracks, looks.size, config))
     ]
     if not chosen:
@@ -112,6 +62,7 @@ def _person(
     own: Faces,
     rest: list[dict[int, Face]],
     looks: Looks,
+    borders: Borders,
     canonical: CanonicalFace,
     config: CurationConfig,
     alone: bool = False,
@@ -122,7 +73,7 @@ def _person(
     cast, face = Cast(looks.times_s, main, others, rest), _usual(own)
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
     real = without(cast, aside)
-    least = _least(face, looks.size, config)
+    least = least_area(face, looks.size, config.character)
     # What is seen only once is more often a hand or a pattern than a face. Somebody who is never seen together with this
     # person is more often the same one, who has moved.
     sure = [track for track in real.tracks if len(track) > 1 and track.keys() & own.keys()]
@@ -130,9 +81,9 @@ def _person(
     neighbours = tuple(Neighbour(track, id(track) in large) for track in real.tracks)
     # A poster counts, too: someone in another panel may sit very still.
     staying = [_usual(track) for track in rest if 2 * len(track.keys() & own.keys()) >= len(own)]
-    panel = panel_of(looks.edges, face, [box for box in staying if box.area >= least], looks.content)
+    panel, inset = borders(face, [box for box in staying if box.area >= least], looks.content)
     contest = contested(real, looks.content[2] * looks.content[3], config.character) & alone
-    census = Census(cast, panel, contest, looks.size, aside, _inset(looks.edges, cast, panel))
+    census = Census(cast, panel, contest, looks.size, aside, inset)
     if looks.beside is None:
         return Person(face, census, neighbours, None)
     silhouettes = {look: looks.beside.get(id(seen), ()) for look, seen in own.items()}
@@ -159,7 +110,7 @@ def _same_place(before: Box, after: Box) -> bool:
 
 def _large(tracks: list[dict[int, Face]], size: tuple[int, int], config: CurationConfig) -> list[dict[int, Face]]:
     """The first of ``tracks``, and those that are characters beside it in more than one census frame."""
-    least = _least(_usual(tracks[0]), size, config)
+    least = least_area(_usual(tracks[0]), size, config.character)
     return [tracks[0], *(track for track in tracks[1:] if len(track) > 1 and _usual(track).area >= least)]
 
 
@@ -181,10 +132,4 @@ def _in_reading_order(people: list[Person]) -> list[Person]:
 
 
 def _usual(track: Faces) -> Box:
-    return Box(*np.median(corners([face.box for face in track.values()]), axis=0).tolist())
-
-
-def _least(main: Box, size: tuple[int, int], config: CurationConfig) -> float:
-    """The area in px² from which a face beside ``main`` is a character."""
-    character = config.character
-    return min(character.second_face_frame_share * size[0] * size[1], character.second_face_area * main.area)
+    return usual_box(track.values())

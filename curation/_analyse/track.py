@@ -60,6 +60,29 @@ class Track:
     """Like ``change``, around the face alone; infinite without one."""
 
 
+@dataclass(frozen=True)
+class Sightings:
+    """What the T frames at ``times_s`` show of one face, before any limit is applied. Most fields are those of a track.
+
+    ``jumped[T]`` marks frames where the face was found somewhere else, and ``mixed[T]`` those of a dissolve. ``cuts`` begin
+    a shot. ``views[T, 18, 32]`` are tiny grey pictures. ``colours[T, P + Q, 3]`` are those of skin and forehead.
+    """
+
+    times_s: np.ndarray
+    record: LandmarkRecord
+    rigid: np.ndarray
+    jumped: np.ndarray
+    mixed: np.ndarray
+    cuts: list[int]
+    change: np.ndarray
+    face_change: np.ndarray
+    views: np.ndarray
+    sharpness: np.ndarray
+    colours: np.ndarray
+    embeddings: Mapping[int, np.ndarray]
+    hashes: Mapping[int, int]
+
+
 def _reader_for(probed: Probe, frames: int, config: CurationConfig) -> FrameReader:
     """A reader that may keep frames in what a track of so many ``frames`` leaves of ``run.face.kept_mib``."""
     return FrameReader(probed, taken_mib=frames * TRACK_BYTES / 2**20, kept_mib=config.run.face.kept_mib)
@@ -78,6 +101,24 @@ def follow(
     recogniser: Recogniser | None = None,
     panel: Region | None = None,
 ) -> Track:
+    """The track of what :func:`sight` finds."""
+    seen = sight(frames, times_s, fps, cast, finder, canonical, size, config, one_shot, recogniser, panel)
+    return track_of(seen, canonical, config)
+
+
+def sight(
+    frames: Iterable[np.ndarray],
+    times_s: np.ndarray,
+    fps: float,
+    cast: Cast,
+    finder: FaceFinder,
+    canonical: CanonicalFace,
+    size: tuple[int, int],
+    config: CurationConfig,
+    one_shot: bool = False,
+    recogniser: Recogniser | None = None,
+    panel: Region | None = None,
+) -> Sightings:
     """Find the main face of the ``cast`` in every frame (uint8 RGB, shown at ``times_s[T]``, ``size`` = width, height).
 
     In each frame, the search starts at the face's last position, or else where the census expects it. Results are not
@@ -90,7 +131,7 @@ def follow(
     count = len(times_s)
     points = np.full((count, POINTS, 3), np.nan, np.float32)
     blendshapes = np.full((count, BLENDSHAPES), np.nan, np.float32)
-    starts = np.zeros(count, bool)
+    jumped = np.zeros(count, bool)
     change, face_change = np.full((2, count), np.inf)
     views = np.zeros((count, *VIEW_SHAPE), np.uint8)
     sharpness = np.full(count, np.nan)
@@ -119,7 +160,7 @@ def follow(
             cuts.add(small)
             dissolves.add(grey)
         face, kept = _search(frame, float(times_s[i]), previous, face if config.census.rest else None, cast, finder)
-        starts[i] = face is not None and previous is not None and not kept
+        jumped[i] = face is not None and previous is not None and not kept
         if face is not None:
             points[i], blendshapes[i] = face.points, face.blendshapes
             previous = face.box
@@ -140,29 +181,36 @@ def follow(
         pose[piece], rigid[piece] = fitted.pose, fitted.points[:, canonical.basis]
     found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, found, width, height)
-    cut = cuts.cuts()
-    starts[cut] = True
     mixed = dissolves.frames() if not one_shot else np.zeros(count, bool)
-    starts |= mixed | np.concatenate([[False], mixed[:-1]])
-    moved = movements(record, rigid, np.arange(rigid.shape[1]))
-    leapt = at_breaks(leaping(moved, config.continuity), change, views, cut, config.continuity)
-    marks = leap_marks(moved, change, views, cut, starts, config.continuity)
-    starts |= leapt
+    pictures = change, face_change, views
+    return Sightings(
+        times_s, record, rigid, jumped, mixed, cuts.cuts(), *pictures, sharpness, colours, embeddings, hashes
+    )
+
+
+def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
+    """``seen``, divided wherever a frame does not continue the one before."""
+    starts = seen.jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
+    starts[seen.cuts] = True
+    moved = movements(seen.record, seen.rigid, np.arange(seen.rigid.shape[1]))
+    pictures = seen.change, seen.views, seen.cuts
+    leapt = at_breaks(leaping(moved, config.continuity), *pictures, config.continuity)
+    skin, forehead = np.split(seen.colours, [len(skin_points(canonical)[0])], axis=1)
     return Track(
-        record,
-        rigid,
-        starts,
-        change,
-        sharpness,
-        colours[:, : len(skin)],
-        colours[:, len(skin) :],
-        embeddings,
-        hashes,
-        len(cut),
-        len(runs_of(mixed)),
+        seen.record,
+        seen.rigid,
+        starts | leapt,
+        seen.change,
+        seen.sharpness,
+        skin,
+        forehead,
+        seen.embeddings,
+        seen.hashes,
+        len(seen.cuts),
+        len(runs_of(seen.mixed)),
         int(leapt.sum()),
-        marks,
-        face_change,
+        leap_marks(moved, *pictures, starts, config.continuity),
+        seen.face_change,
     )
 
 

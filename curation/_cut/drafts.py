@@ -11,14 +11,17 @@ import numpy as np
 
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._framing.export_crop import as_sample
 from faceloom.curation._select.candidates import Candidate
+from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.sample_video import encode_sample, read_sound
-from faceloom.curation.footage.video import Probe
+from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.record import LandmarkRecord, quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, encode_field
 
@@ -37,6 +40,37 @@ class Draft:
 
     fields: dict[str, bytes]
     meta: dict[str, Any]
+
+
+def cut_draft(
+    clip: Clip,
+    window: Candidate,
+    reader: FrameReader,
+    probed: Probe,
+    sampling: Sampling,
+    smirk: "SmirkEncoder | None",
+    config: CurationConfig,
+    clock: StepClock,
+    panel: Region | None = None,
+) -> Draft:
+    """The draft of a ``window`` of the frames ``sampling``, which is recorded as ``clip``.
+
+    Raises whatever a decoder or model raises; ``clock.current`` then names the step.
+    """
+    window = _sample_part(window)
+    with clock.step("crop"):
+        shown = pad_to_window(np.arange(window.start, window.stop))
+        source = reader.frames(sampling.indices[shown])
+        frames, record = shown_frames(
+            source, window.record, shown - window.start, _sample_crop(window), smirk, config.sample_video.quick
+        )
+    with clock.step("encode"):
+        draft = draft_of(clip, probed, sampling, window, shown, frames, record, config)
+    if reader.transparent:
+        draft.meta["source_transparent"] = True
+    if panel is not None:
+        draft.meta["panel_xywh"] = list(panel)
+    return draft
 
 
 def shown_frames(

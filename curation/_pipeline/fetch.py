@@ -6,6 +6,7 @@ import re
 import secrets
 from pathlib import Path, PurePosixPath
 
+import google_crc32c
 import ray
 
 from faceloom.curation._clock import StepClock
@@ -18,6 +19,7 @@ from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
 
 _SUFFIX = re.compile(r"\.[A-Za-z0-9]{1,8}")
+_BLOCK_BYTES = 1 << 20
 
 
 class FetchError(Exception):
@@ -111,6 +113,7 @@ class _Sources:
         self._config = config
         self._last: LocalSource | None = None
         self._probed: tuple[tuple[object, ...], Probe] | None = None
+        self._identity: tuple[Probe, str] | None = None
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
@@ -132,6 +135,17 @@ class _Sources:
         if self._probed is None or self._probed[0] != version:
             self._probed = version, probe(path)
         return self._probed[1]
+
+    def identity(self, probed: Probe) -> str:
+        """The size and the CRC-32C of the file that was probed last: enough to notice a change, and as fast as reading."""
+        if self._identity is None or self._identity[0] is not probed:
+            checksum, size = google_crc32c.Checksum(), 0
+            with Path(probed.path).open("rb") as file:
+                while block := file.read(_BLOCK_BYTES):
+                    checksum.update(block)
+                    size += len(block)
+            self._identity = probed, f"{size}:{checksum.digest().hex()}"
+        return self._identity[1]
 
     def close(self) -> None:
         """Remove the copy."""

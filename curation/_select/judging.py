@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Protocol
 
 import numpy as np
 
@@ -9,13 +10,31 @@ from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import _late_ms
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
+from faceloom.curation._select.measures import StoredMeasure, Unseen
 from faceloom.curation._select.views import Shots
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
-from faceloom.curation.measure._loading.own import Ready
-from faceloom.curation.measure.view import Shot
+from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
+
+
+class WindowMeasure(Protocol):
+    """A measure as a judge calls it: :class:`Ready`, or :class:`StoredMeasure`."""
+
+    @property
+    def name(self) -> str:
+        """The measure's name."""
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether it could reject a window."""
+
+    def __call__(self, window: SourceWindow) -> dict[str, float]:
+        """Its statistics, by ledger column."""
+
+    def spoken(self, shot: Shot) -> np.ndarray | None:
+        """When the words of ``shot`` begin and end, ``[N, 2]``; None if it does not know."""
 
 
 class Judge:
@@ -27,7 +46,7 @@ class Judge:
         probed: Probe,
         reader: FrameReader,
         statistics: Mapping[str, float],
-        measures: Sequence[Ready],
+        measures: Sequence[WindowMeasure],
         config: CurationConfig,
         clock: StepClock,
         *,
@@ -36,9 +55,14 @@ class Judge:
     ) -> None:
         self.clip, self.statistics, self.config = clip, statistics, config
         self._shots = Shots(clip, probed, config.character.max_gap)
-        self._reader, self._measures, self._clock = reader, measures, clock
+        self._reader, self._measures, self.clock = reader, measures, clock
         self._all_statistics, self._others = all_statistics, others
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
+
+    @property
+    def unseen(self) -> list[Unseen]:
+        """Where a measure was only guessed so far."""
+        return [each for measure in self._measures if isinstance(measure, StoredMeasure) for each in measure.unseen]
 
     def broken(self, window: Candidate) -> Rejected | None:
         """The first rule that ``window`` breaks, as far as it is measured."""
@@ -50,9 +74,9 @@ class Judge:
         view.clip_s, view.longer_s, view.others = config.export.seconds, config.window.longer_s, self._others
         late: dict[str, float] = {}
         for measure in self._measures:
-            if not (measure.measure.limits or self._all_statistics) and first_failure(late, config):
+            if not (measure.has_limits or self._all_statistics) and first_failure(late, config):
                 continue  # it only describes the window, which is lost already
-            with self._clock.step(measure.name):
+            with self.clock.step(measure.name):
                 late |= measure(view)
             view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
@@ -78,8 +102,8 @@ class Judge:
         if other_voice(window.statistics):
             return None
         for measure in self._measures:
-            with self._clock.step(measure.name):
-                if (words := measure.measure._spoken(self._shots.around(window)[0])) is not None:
+            with self.clock.step(measure.name):
+                if (words := measure.spoken(self._shots.around(window)[0])) is not None:
                     return words + _late_ms(window, self.config) / 1000
         return None
 

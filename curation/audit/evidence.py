@@ -6,14 +6,16 @@ from typing import Final
 import numpy as np
 import numpy.typing as npt
 
-from faceloom._compat.steps.examine import Trace, hand_looks
 from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._framing.crop import outside
-from faceloom.curation._select.candidates import Candidate, FollowedClip, _view
+from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation._select.trial import Trial
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.motion import pose_ratio
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure.hands import hand_before
+from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.measure.hands import _looks, hand_before
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
@@ -31,6 +33,18 @@ _ANGLES: Final = {
     "pitch": (1, "nod, degrees from its median"),
     "roll": (2, "tilt, degrees"),
 }
+
+
+@dataclass
+class Trace:
+    """What the steps found on the way to a decision, for those who want to see it. None where a step was not reached."""
+
+    reader: FrameReader | None = None
+    sampling: Sampling | None = None
+    census: Census | None = None
+    followed: FollowedClip | None = None
+    window: Candidate | None = None
+    """The window that was judged."""
 
 
 @dataclass(frozen=True)
@@ -122,7 +136,7 @@ def _of_track(rule: str, clip: FollowedClip) -> Evidence:
 def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
     assert trace.sampling is not None
     assert trace.reader is not None
-    looks = hand_looks(window, trace.sampling)
+    looks = _looks(window.start, window.stop, trace.sampling.fps)
     points = window.record.points[looks - window.start]
     pictures = trace.reader.frames(trace.sampling.indices[looks])
     seen = [hand_before(picture, face, hands) for picture, face in zip(pictures, points, strict=True)]
@@ -132,7 +146,8 @@ def _of_hands(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
 def _of_window(rule: str, threshold: float, clip: FollowedClip, window: Candidate, config: CurationConfig) -> Evidence:
     frames, part = np.arange(window.start, window.stop), slice(window.start, window.stop)
     track, record = clip.track, clip.track.record.frames(part)
-    view = _view(clip, (window.start, window.stop), window.crop, config)
+    span = window.start, window.stop
+    view = Trial(clip, span, span, config)
     if rule in _ANGLES:
         axis, what = _ANGLES[rule]
         angles = head_pose_deg(view.pose)[:, axis]

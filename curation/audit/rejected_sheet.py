@@ -14,9 +14,10 @@ import cv2
 import numpy as np
 import pyarrow as pa
 
-from faceloom._compat.steps.examine import FaceTools, Findings, Trace, examine
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
-from faceloom.curation.audit.evidence import Evidence, evidence
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation.audit.evidence import Evidence, Trace, evidence
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.sheets import (
     BACKGROUND,
@@ -148,16 +149,20 @@ def _start(task_file: Path, config: CurationConfig) -> None:
 def _look(row: Mapping[str, Any]) -> Seen:
     assert _tools is not None
     tools, config = _tools
-    trace = Trace()
     try:
         clip = Clip(**{name: row[name] for name in _CLIP if name in row})
-        examine(clip, tools, config, Findings({}), StepClock(), trace=trace)
+        pipeline = ClipPipeline(clip, tools, config, StepClock())
+        selection = pipeline.decide(probe(clip.path))
+        lane = selection.lane
+        assert lane is not None
+        reader = pipeline.reader_of(lane.part.probed)
+        trace = Trace(reader, lane.sampling, lane.census, lane.followed, selection.window)
         found = evidence(row["rule"], row["threshold"], trace, config, tools.hands) if _is_known(row, config) else None
-        if found is None or trace.sampling is None:
+        if found is None:
             return Seen("this time, it was decided before this rule: the source or the version has changed")
         # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
-        zero_s = probe(row["path"]).pts_s[0] if row.get("stretches") else trace.sampling.times_s[0]
-        return _seen(row["rule"], found, trace, trace.reader or FrameReader(probe(row["path"])), float(zero_s))
+        zero_s = lane.part.probed.pts_s[0] if row.get("stretches") else lane.sampling.times_s[0]
+        return _seen(row["rule"], found, trace, reader, float(zero_s))
     except Exception as error:  # a decoder or a model may raise anything
         return Seen(f"{row['path']} can no longer be read: {type(error).__name__}: {error}")
 

@@ -48,6 +48,9 @@ class VideoConfig(Section):
     piece_s: float = Field(0.0, ge=0, le=3600, exclude_if=lambda seconds: seconds == 0)
     """Long clips are cut into pieces of about this many seconds, which are clips of their own, so that many workers share a
     source. A piece holds a whole number of windows. 0 turns this off."""
+    piece_frames: int = Field(0, ge=0, le=100_000, exclude_if=lambda frames: frames == 0)
+    """With ``piece_s``: the exact number of analysed frames in a piece, in place of a whole number of windows. A build with
+    ``--reuse`` sets this if its windows would give other pieces than those that were analysed."""
 
 
 _LONGEST_H = 12
@@ -437,14 +440,16 @@ class FrameReader:
         wanted = [int(i) for i in indices]
         if wanted and not self._kept.keys() >= set(wanted):
             later = {int(i) for i in keep}
-            room_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
-            kept_px = len(later | self._kept.keys()) * self._probe.width * self._probe.height
-            if kept_px * self._bytes_per_px > room_mib * 2**20:
+            if not self._can_keep(len(later | self._kept.keys())):
                 later = set()
             yield from self._decode(wanted, later)
             return
         for index in wanted:
             yield self._pixels(self._kept[index], index)
+
+    def _can_keep(self, frames: int) -> bool:
+        room_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
+        return frames * self._probe.width * self._probe.height * self._bytes_per_px <= room_mib * 2**20
 
     def _decode(self, wanted: list[int], keep: set[int]) -> Iterator[np.ndarray]:
         """As :meth:`frames`. The frames at ``keep`` are kept."""

@@ -201,7 +201,7 @@ EFFECTS: tuple[Effect, ...] = (
         "decides where windows and their crops are",
         stale=_measured_from("window"),
     ),
-    Effect(("video.piece_s",), "sample", "decides which clips a long source becomes"),
+    Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(
         ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")

@@ -42,6 +42,7 @@ def build(
     other_voices: bool = False,
     limit: int | None = None,
     sample: int | None = None,
+    reuse: str | Path | None = None,
     quiet: bool = False,
 ) -> "BuildResult | Budget":
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
@@ -59,6 +60,8 @@ def build(
     ``limit`` builds only the first so many clips of ``footage``; a later call without it goes on with the rest. ``sample``
     builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
     ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
+
+    ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -79,6 +82,7 @@ def build(
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
         limit=limit,
+        reuse=None if reuse is None else expanded(reuse),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

@@ -14,9 +14,10 @@ from faceloom.curation.exports.plan import RECORD, ExportRecord, frames_of, read
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
+from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.storage import file_names
 from faceloom.shards._selecting.selection import Selection
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
 from faceloom.storage.location import is_remote
 
 
@@ -50,6 +51,7 @@ class Request:
     selection: Selection | None = None
     other_voices: bool = False
     limit: int | None = None
+    reuse: Path | None = None
 
     @property
     def recipe(self) -> Recipe:
@@ -75,7 +77,10 @@ class Request:
         """The settings of the dataset in ``out``, as far as they are not defaults; None if there is none yet."""
         if not (self.dataset / RECORD_NAME).exists():
             return None
-        return other_than_default(recorded_config(DatasetRecord.load(self.dataset).config))
+        tree = other_than_default(recorded_config(DatasetRecord.load(self.dataset).config))
+        # The record has no settings of the run, but the blocks so far show this one.
+        stores = bool(analysed_parts(self.dataset)) or not file_names(self.dataset / LEDGER_FOLDER)
+        return {**tree, "run": {"store_analysis": stores}}
 
     def export_options(self, config: CurationConfig) -> ExportOptions | None:
         """What is exported from a dataset with ``config``; None without a target.

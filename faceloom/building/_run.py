@@ -20,6 +20,7 @@ from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, memory_note
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
+from faceloom.building._reuse import EarlierBuild
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
@@ -67,9 +68,14 @@ class Build:
 
     def __init__(self, request: Request, console: Console) -> None:
         request, self._transcripts = LateTranscripts.split_off(request)
-        self._request = request
         self._console = console
         self._begun = request.begun_with()
+        self._earlier = None if request.reuse is None else EarlierBuild.at(request.reuse, request.dataset)
+        self._notes = [] if self._earlier is None else self._earlier.notes()
+        if self._earlier and self._begun is None and (pieces := self._earlier.overrides(request.recipe.settings())):
+            request = replace(request, overrides=[*pieces, *request.overrides])
+            self._notes.append(f"long videos are cut into the same pieces as in {request.reuse} (--set {pieces[0]})")
+        self._request = request
         self._config = request.recipe.settings(begun=self._begun)
         self._options = request.export_options(self._config)
         if self._transcripts is not None:
@@ -94,8 +100,9 @@ class Build:
             fetch_large_models(self._config)
             plan, sizes = self._connected(manifest, self._prepared(self._config, manifest))
             self._print_plan(plan, sizes)
+            earlier = self._earlier and self._earlier.index()
             with progress_display(self._console, "deciding a sample") as report:
-                estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report).run())
+                estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
         self._console.print(estimated.table())
         if self._request.target is not None:
             self._say(["note: the estimate is for the dataset; the export takes more time and space"])
@@ -116,6 +123,8 @@ class Build:
         """Do all that is not done yet, and print the yield."""
         request = self._request
         with self._listed() as manifest:
+            if self._earlier is not None:
+                self._earlier.pass_on_takedowns()
             beyond_limit = self._curate(manifest)
             if self._transcripts is not None:
                 self._transcripts.add(self._config, self._console, request.address)
@@ -178,7 +187,7 @@ class Build:
         plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
         sizes = pool_sizes(config.run, resources, config)
         self._say(choice_lines(plan.config, hardware, sizes, begun=begun))
-        notes = [*plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
+        notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
         notes.append(measures_on_cpus(config, resources))
         self._say(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
@@ -207,7 +216,10 @@ class Build:
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
         with logs.log_file(log, command="curate"), progress_display(self._console, "curating") as report:
-            Runner(plan, sizes, report).run()
+            runner = Runner(plan, sizes, report, self._earlier and self._earlier.index())
+            runner.run()
+        if request.reuse is not None:
+            self._say(runner._reused.lines(request.reuse))
         return beyond_limit
 
     def _keep_manifest(self, plan: CurationPlan) -> None:

@@ -63,6 +63,15 @@ def build(
     plan: PlanOnly = False,
     sample: Sample = None,
     limit: Limit = None,
+    reuse: Annotated[
+        Path | None,
+        typer.Option(
+            "--reuse",
+            metavar="DIR",
+            parser=location,
+            help="An earlier build of the same footage. Only what it lacks is analysed; its takedowns hold.",
+        ),
+    ] = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -91,6 +100,7 @@ def build(
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
         limit=limit,
+        reuse=reuse,
     )
     job = Build(request, text_console())
     if plan and sample:

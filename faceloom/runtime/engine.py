@@ -334,6 +334,8 @@ class Engine(Generic[ItemT, ResultT]):
             return
         payloads = worker.payloads
         results: list[ResultT] = [returned] if pool.spec.most is None else returned
+        if pool.spec.attach is not None:
+            results[0] = pool.spec.attach(results[0], payloads[-1])
         verdicts = [self._procedure.verdict(result) for result in results]
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))
         if job.stale:

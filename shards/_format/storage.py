@@ -84,12 +84,16 @@ def read_range(path: Path, start: int, nbytes: int) -> bytes:
 
 def write_table(path: Path, table: "pa.Table") -> None:
     """Write a Parquet file with page checksums, whole or not at all, and the folder that it lies in."""
+    make_folder(path.parent)
+    write_atomic(path, _table_bytes(table))
+
+
+def _table_bytes(table: "pa.Table") -> bytes:
     import pyarrow.parquet as pq  # not every user of this module has tables
 
-    make_folder(path.parent)
     buffer = io.BytesIO()
     pq.write_table(table, buffer, write_page_checksum=True)
-    write_atomic(path, buffer.getvalue())
+    return buffer.getvalue()
 
 
 def parquet_source(path: Path) -> Path | BinaryIO:

@@ -1,17 +1,20 @@
 """What a face worker makes of the windows of a clip; reading, models and encoding stand aside."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 
-from faceloom._compat.steps.examine import Findings, Passed
 from faceloom.curation import workers
+from faceloom.curation._analyse.lanes import Lane
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._cut.drafts import Draft
+from faceloom.curation._select.best import recorded
 from faceloom.curation._select.candidates import Candidate, best_measured, best_windows
+from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -30,39 +33,37 @@ def candidate(start: int, **statistics: float) -> Candidate:
     return Candidate(start, start + 49, nothing, nothing, {name: GOOD[name] for name in OF_WINDOW} | statistics)
 
 
-def passed(*windows: Candidate) -> Passed:
+def passed(*windows: Candidate) -> Selection:
     """Of a source at 24 fps whose clock starts at 5 s; ``CLIP`` begins 10 s after that."""
-    probed: Any = SimpleNamespace(pts_s=5 + np.arange(2400) / 24)
-    reader: Any = None
-    times_s = 15 + np.arange(360) / 12
-    return Passed(reader, probed, Sampling(np.arange(240, 960, 2), times_s, 12.0, 30.0), list(windows))
+    part: Any = SimpleNamespace(probed=SimpleNamespace(pts_s=5 + np.arange(2400) / 24))
+    lane = Lane(part, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP)
+    whole = [replace(window, statistics=OF_CLIP | window.statistics) for window in windows]
+    return Selection(whole[0].statistics, chosen=recorded(CLIP, [Chosen(CLIP, lane, each, None) for each in whole]))
 
 
 @pytest.fixture
 def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
     """A face stage that finds what it is told to find, and whose drafts of windows starting at ``broken`` fail."""
 
-    def stage(found: Passed | Rejected | Exception, broken: int | None = None, most: int = 4) -> FaceWork:
-        def examine(clip: Clip, tools: object, config: object, findings: Findings, *_: object) -> None:
-            findings.statistics |= OF_CLIP
-            if isinstance(found, Exception):
-                raise found
-            if isinstance(found, Rejected):
-                findings.rejected = found
-            else:
-                findings.statistics |= found.windows[0].statistics
-                findings.passed = found
+    def stage(found: Selection | Rejected | Exception, broken: int | None = None, most: int = 4) -> FaceWork:
+        class Pipeline:
+            selection, decoder = Selection(OF_CLIP), None
 
-        def make_draft(
-            clip: Clip, window: Candidate, passed: Passed, tools: object, config: object, clock: Any
-        ) -> Draft:
-            with clock.step("crop"):
-                if window.start == broken:
-                    raise ValueError("a frame is missing")
-            return Draft({}, {"clip_id": clip.clip_id})
+            def __init__(self, *_: object) -> None: ...
 
-        monkeypatch.setattr(workers, "examine", examine)
-        monkeypatch.setattr(workers, "make_draft", make_draft)
+            def decide(self, *_: object) -> Selection:
+                if isinstance(found, Exception):
+                    raise found
+                return Selection(OF_CLIP, found) if isinstance(found, Rejected) else found
+
+            def cut(self, chosen: Chosen, clock: Any) -> Draft:
+                with clock.step("crop"):
+                    if chosen.window.start == broken:
+                        raise ValueError("a frame is missing")
+                return Draft({}, {"clip_id": chosen.clip.clip_id})
+
+        monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
+        monkeypatch.setattr(workers._Sources, "probe", lambda *_: None)
         made = object.__new__(FaceWork)
         made._config = CurationConfig.model_validate({"window": {"most": most}})
         made._all_statistics = False
@@ -96,7 +97,7 @@ def test_the_first_window_is_the_clip_of_the_manifest_and_each_other_a_clip_of_i
 def test_a_window_whose_sample_cannot_be_made_fails_alone(decide: Callable[..., FaceWork], number: int) -> None:
     found = passed(candidate(48), candidate(0), candidate(120))
 
-    decided = decide(found, broken=found.windows[number].start).decide(CLIP)
+    decided = decide(found, broken=found.chosen[number].window.start).decide(CLIP)
 
     outcome = decided[number][0].outcome
     assert isinstance(outcome, Failed)

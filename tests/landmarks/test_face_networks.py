@@ -13,7 +13,7 @@ import pytest
 from mediapipe.tasks.python import BaseOptions, vision
 
 from faceloom import config
-from faceloom._compat.steps.examine import FaceTools
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks._wide_slopes import with_wide_slopes

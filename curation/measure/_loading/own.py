@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Self
 
 import av
+import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError, model_validator
 from pydantic.alias_generators import to_snake
 
@@ -16,7 +17,7 @@ from faceloom.config import Section, kind_of, load_tree
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.measure._loading.code import Code, file_hashes, find, script_hash
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import SourceWindow, Window
+from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.index import DamageError
@@ -129,6 +130,15 @@ class Ready:
     def name(self) -> str:
         """The measure's name."""
         return name_of(self.measure)
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether it could reject a window."""
+        return bool(self.measure.limits)
+
+    def spoken(self, shot: Shot) -> np.ndarray | None:
+        """When the words of ``shot`` begin and end, ``[N, 2]``; None if the measure does not know."""
+        return self.measure._spoken(shot)
 
     def __call__(self, window: Window) -> dict[str, float]:
         """The statistics of :meth:`results`. A :class:`SourceWindow` gets them too, and the texts."""

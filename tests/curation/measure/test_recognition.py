@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom._compat.steps.examine import FaceTools
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.identity import least_similarity
 from faceloom.curation._vision.recognition import NETWORKS, Recogniser

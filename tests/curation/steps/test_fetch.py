@@ -11,10 +11,11 @@ from s3fs import S3FileSystem
 
 from faceloom.curation import run as curation_run
 from faceloom.curation import workers
+from faceloom.curation._select.selection import Selection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules.outcome import Failed, Kept, Rejected
+from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.curation.workers import FaceWork
 from faceloom.storage import transfers
 from tests import s3 as faults
@@ -60,6 +61,21 @@ def left_in(folder: Path) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file()]
 
 
+def rejecting(monkeypatch: pytest.MonkeyPatch, look: Callable[[Any], object] = lambda _: None) -> None:
+    """The pipeline only shows its probe to ``look``, and rejects the clip."""
+
+    class Pipeline:
+        selection, decoder = Selection(), None
+
+        def __init__(self, *_: object) -> None: ...
+
+        def decide(self, probed: Any, *_: object) -> Selection:
+            look(probed)
+            return Selection(rejected=Rejected("motion", 0.0, 1.0))
+
+    monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
+
+
 def failure(decided: list[tuple[Decision, Any]]) -> Failed:
     ((decision, _),) = decided
     assert isinstance(decision.outcome, Failed)
@@ -73,14 +89,11 @@ def test_a_source_is_fetched_once_for_its_size_and_its_decision_and_then_removed
     put(s3, video.read_bytes())
     read: list[bytes] = []
 
-    def examine(clip: Clip, *given: Any) -> None:
-        assert clip == REMOTE
-        findings, path = given[2], Path(given[-1])
-        assert path.suffix == ".mp4"
-        read.append(path.read_bytes())
-        findings.rejected = Rejected("motion", 0.0, 1.0)
+    def look(probed: Any) -> None:
+        assert Path(probed.path).suffix == ".mp4"
+        read.append(Path(probed.path).read_bytes())
 
-    monkeypatch.setattr(workers, "examine", examine)
+    rejecting(monkeypatch, look)
     worker = stage()
     assert worker.allowance_s(REMOTE) > 0
     assert len(left_in(tmp_path / "scratch")) == 2, "the copy and its lock"
@@ -129,10 +142,7 @@ def test_throttling_that_passes_is_counted_and_decides_nothing(
 ) -> None:
     put(s3, video_file(tmp_path / "a.mp4").read_bytes())
 
-    def examine(_: Clip, *given: Any) -> None:
-        given[2].rejected = Rejected("motion", 0.0, 1.0)
-
-    monkeypatch.setattr(workers, "examine", examine)
+    rejecting(monkeypatch)
     with s3.fault("^GET /footage/in/", SLOW_DOWN, times=2):
         ((decision, _),) = stage().decide(REMOTE)
     assert decision.outcome == Rejected("motion", 0.0, 1.0)
@@ -175,13 +185,13 @@ def test_refused_credentials_are_told_without_them(
 def test_a_copy_is_removed_also_when_the_machine_is_at_fault(
     s3: Endpoint, stage: Callable[..., FaceWork], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    put(s3, b"x")
+    put(s3, video_file(tmp_path / "a.mp4").read_bytes())
 
-    def examine(*_: Any) -> None:
+    def look(_: Any) -> None:
         assert left_in(tmp_path / "scratch")
         raise MemoryError
 
-    monkeypatch.setattr(workers, "examine", examine)
+    rejecting(monkeypatch, look)
     with pytest.raises(MemoryError):
         stage().decide(REMOTE)
     assert left_in(tmp_path / "scratch") == []
@@ -192,14 +202,13 @@ def test_a_local_source_is_read_where_it_lies(
 ) -> None:
     clip = Clip("set", "a.mp4", str(video_file(tmp_path / "a.mp4")))
 
-    def examine(clip: Clip, *given: Any) -> None:
-        assert given[-1] == clip.path
+    def look(probed: Any) -> None:
+        assert probed.path == clip.path
         assert not list((tmp_path / "scratch").iterdir())
-        given[2].rejected = Rejected("motion", 0.0, 1.0)
 
-    monkeypatch.setattr(workers, "examine", examine)
+    rejecting(monkeypatch, look)
     ((decision, _),) = stage().decide(clip)
-    assert decision.outcome != Kept()
+    assert decision.outcome == Rejected("motion", 0.0, 1.0)
     assert "fetch" not in decision.wall_s
 
 
@@ -207,11 +216,7 @@ def test_the_pieces_of_a_source_share_one_copy_and_one_probe(s3, stage, tmp_path
     put(s3, video_file(tmp_path / "a.mp4").read_bytes())
     probes = []
 
-    def examine(_clip, *given):
-        probes.append(given[-2])
-        given[2].rejected = Rejected("motion", 0.0, 1.0)
-
-    monkeypatch.setattr(workers, "examine", examine)
+    rejecting(monkeypatch, probes.append)
     worker = stage()
     for piece in (replace(REMOTE, t1_s=0.2), replace(REMOTE, t0_s=0.2)):
         worker.allowance_s(piece)

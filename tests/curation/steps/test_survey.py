@@ -170,16 +170,14 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
 
 
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._analyse.people.panel_of", lambda _edges, _face, _others, content: content)
+    monkeypatch.setattr("faceloom.curation._analyse.footage.panel_of", lambda _edges, _face, _others, content: content)
     ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
     assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
     assert "other_face" in {each.rule for each in decision.stretches}
 
 
 def test_a_crowd_is_given_up_at_once(decide, man, tmp_path, monkeypatch):
-    monkeypatch.setattr(
-        "faceloom.curation._pipeline.survey.follow", lambda *_, **__: pytest.fail("a face was followed")
-    )
+    monkeypatch.setattr("faceloom.curation._analyse.footage.sight", lambda *_, **__: pytest.fail("a face was followed"))
     frames = np.tile(talking(man, 4), (1, 2, 2, 1))
     ((decision, _),) = decide(
         write(tmp_path, [cv2.resize(each, (696, 576)) for each in frames]), "character.max_people=3"

@@ -1,0 +1,156 @@
+"""All that the analysis asks of a clip's frames. Each answer comes from the store, or else from decoding and a network."""
+
+import math
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import Any
+
+import numpy as np
+
+from faceloom.curation._analyse.census import census_times
+from faceloom.curation._analyse.looks import Borders, Looks, look_at
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._analyse.shots import find_shots
+from faceloom.curation._analyse.store import Store, digest
+from faceloom.curation._analyse.tables import CENSUS, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._analyse.track import Sightings, _reader_for, sight
+from faceloom.curation._clock import StepClock
+from faceloom.curation._vision.character import Cast
+from faceloom.curation._vision.insets import InsetFinder
+from faceloom.curation._vision.panels import panel_of
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.model_files import _silhouette_weights, census_weights
+from faceloom.landmarks.landmarker import Box, Region
+from faceloom.weights.models import file_sha256, sha256_of, user_path
+
+
+class Footage:
+    """The frames of one ``part`` of a clip. Without ``tools``, what the ``store`` lacks raises :class:`NotAnalysed`.
+
+    With them, methods raise :class:`VideoError` and whatever a decoder or model raises.
+    """
+
+    def __init__(
+        self, part: Part, store: Store, tools: FaceTools | None, config: CurationConfig, clock: StepClock
+    ) -> None:
+        self.part, self.store = part, store
+        self._tools, self._config, self._clock = tools, config, clock
+        self.whole = self.reader = self._new_reader()
+        """``whole`` reads the whole part, and ``reader`` the current shot."""
+        self._was_transparent = False
+
+    @property
+    def transparent(self) -> bool:
+        """Whether the current reader has met transparent parts."""
+        return self.reader.transparent
+
+    @property
+    def ever_transparent(self) -> bool:
+        """The same for any of its readers."""
+        return self._was_transparent or self.transparent or self.whole.transparent
+
+    def shots(self) -> list[tuple[int, int]]:
+        """The spans of the sampled frames between cuts."""
+        sampling, config = self.part.sampling, self._config.shots
+
+        def find() -> list[tuple[int, int]]:
+            return find_shots(self.reader.frames(sampling.indices, keep=sampling.indices), sampling.fps, config)
+
+        with self._clock.step("shots"):
+            return self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
+
+    def begin_shot(self) -> None:
+        """If the whole part is too large to be kept in memory, a shot may still fit, in place of the last one."""
+        if not self.whole._can_keep(len(np.unique(self.part.sampling.indices))):
+            self._was_transparent |= self.transparent
+            self.reader = self._new_reader()
+
+    def looks(self, sampling: Sampling, *, of_everybody: bool) -> tuple[Looks, Borders]:
+        """The census frames of ``sampling``. A census ``of_everybody`` ends at a crowd, and may look for silhouettes."""
+        config, character = self._config, self._config.character
+        times_s = census_times(sampling.times_s, sampling.fps, config)
+        most = character.max_people if of_everybody else math.inf
+        silhouettes = of_everybody and character.silhouettes
+        edges = InsetFinder()
+
+        def frames(keep: Sequence[int] | np.ndarray) -> Iterator[np.ndarray]:
+            return self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s), keep)
+
+        def look() -> Looks:
+            tools = self._tools
+            assert tools is not None
+            beside = tools._silhouettes if silhouettes else None
+            return look_at(
+                frames(sampling.indices), times_s, tools.finder, beside, character, most_people=most, edges=edges
+            )
+
+        def usable(looks: Looks) -> bool:
+            """A search that ended at a crowd serves only while that still is one."""
+            ended = len(looks.faces) < len(times_s) or (silhouettes and not _has_silhouettes(looks))
+            return not ended or looks.people(character) > most
+
+        @cache
+        def seen_edges() -> InsetFinder:
+            for frame in frames(()) if not edges._looks else ():
+                edges.add(frame)
+            return edges
+
+        def borders(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
+            def find() -> tuple[Region, float]:
+                panel = content if others is None else panel_of(seen_edges(), face, others, content)
+                return panel, seen_edges().support(face, panel)
+
+            return self.store.get(PANELS, [shown, face, others, content], find)
+
+        shown = digest([times_s, self._size])
+        inputs = [shown, self._networks(), config.census.model_dump(mode="json", exclude={"fps", "rest"})]
+        if silhouettes:
+            reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
+            inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
+        return self.store.get(CENSUS, inputs, look, usable), borders
+
+    def sightings(
+        self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
+    ) -> Sightings:
+        """The main face of ``cast`` in the frames of ``sampling``. See :func:`sight` for the other arguments."""
+        config = self._config
+        network = NETWORKS.get(config.identity_check.model) if recognise else None
+
+        def follow() -> Sightings:
+            tools, frames = self._tools, self.reader.frames(sampling.indices)
+            assert tools is not None
+            given = frames, sampling.times_s, sampling.fps, cast, tools.finder, tools.canonical, self._size, config
+            return sight(*given, one_shot, tools.recogniser if recognise else None, panel)
+
+        inputs = {
+            "frames": self._shown(sampling),
+            "census": [cast.times_s, [face and [face.box, face.enlarged] for face in cast.main]],
+            "networks": [self._networks(), network and file_sha256(user_path(network.file, MODEL_KEY))],
+            "rest": config.census.rest,
+            "shots": None if one_shot else config.shots.model_dump(mode="json"),
+            "panel": panel,
+        }
+        with self._clock.step("landmarks"):
+            return self.store.get(TRACKS, inputs, follow)
+
+    @property
+    def _size(self) -> tuple[int, int]:
+        return self.part.probed.width, self.part.probed.height
+
+    def _shown(self, sampling: Sampling) -> list[Any]:
+        return [sampling.times_s, sampling.fps, self._size]
+
+    def _networks(self) -> list[str]:
+        return [self._config.landmarks.runtime, *map(sha256_of, census_weights(self._config))]
+
+    def _new_reader(self) -> FrameReader:
+        return _reader_for(self.part.probed, len(self.part.sampling.indices), self._config)
+
+
+def _has_silhouettes(looks: Looks) -> bool:
+    """Whether they were searched for in the last frame, too, which they are not if a crowd begins there."""
+    return not looks.faces[-1] or id(looks.faces[-1][0]) in (looks.beside or {})

@@ -1,0 +1,234 @@
+"""Analyses a part of a clip: its shots, the people in each, and their landmarks.
+
+Steps go from cheap to expensive. Where a rule is broken already, the later steps are left out.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
+from faceloom.curation._analyse.census import Census, census_statistics, clear_of_others, whole_census
+from faceloom.curation._analyse.footage import Footage
+from faceloom.curation._analyse.looks import Looks
+from faceloom.curation._analyse.onlookers import onlookers
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.people import Person, people_of
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._analyse.store import NotAnalysed
+from faceloom.curation._analyse.track import track_of
+from faceloom.curation._clock import StepClock
+from faceloom.curation._framing.neighbours import corners
+from faceloom.curation._select.candidates import FollowedClip, track_statistics
+from faceloom.curation._vision.character import face_height_px
+from faceloom.curation._vision.spans import runs_of
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.view import Shot
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.landmarks.landmarker import Region
+
+NOT_ANALYSED = Rejected("not_analysed", 0.0, 1.0)
+"""In place of a rule, where the stored analysis ends and there is no footage. No ledger has it."""
+
+
+@dataclass(frozen=True, eq=False)
+class Lane:
+    """One person in one shot, or a time without anybody: the frames ``sampling`` of ``part``, which end at ``end_s``.
+
+    If a rule has ``ended`` the analysis, ``cause`` has those of its statistics that are not among the lane's.
+    """
+
+    part: Part
+    sampling: Sampling
+    end_s: float
+    statistics: Mapping[str, float]
+    ended: Rejected | None = None
+    cause: Mapping[str, float] = field(default_factory=dict)
+    number: int | None = None
+    """Among the people of the shot, in reading order."""
+    face: tuple[float, ...] | None = None
+    """Where the face usually is, as shares of the frame."""
+    is_person: bool = False
+    """False for a poster or a mirror image."""
+    panel: Region | None = None
+    census: Census | None = None
+    followed: FollowedClip | None = None
+
+    def time_s(self, frame: int) -> float:
+        """When a frame of the lane begins, counted from the source's first."""
+        times_s = self.sampling.times_s
+        return round(float((times_s[frame] if frame < len(times_s) else self.end_s) - self.part.probed.pts_s[0]), 6)
+
+
+@dataclass(frozen=True)
+class ShotAnalysis:
+    """The ``lanes`` that cover a shot, and the landmarks of the ``onlookers``, who get no lane but may speak."""
+
+    lanes: list[Lane]
+    onlookers: list[Shot] = field(default_factory=list)
+
+
+def too_short(rule: str, statistic: str, frames: int, fps: float, least: int) -> tuple[Rejected, dict[str, float]]:
+    """The ``rule`` that a run of ``frames`` breaks where a window needs ``least``, and its statistic."""
+    seconds = max(0, frames - 1) / fps
+    return Rejected(rule, seconds, (least - 1) / fps), {statistic: seconds}
+
+
+@dataclass(frozen=True)
+class Analyst:
+    """Analyses the ``footage`` of one part of ``clip``. Its methods raise the errors of :class:`Footage`."""
+
+    clip: Clip
+    footage: Footage
+    canonical: CanonicalFace
+    config: CurationConfig
+    clock: StepClock
+
+    def by_shot(self) -> Iterator[ShotAnalysis]:
+        """Each shot with a lane for each person to follow, one at a time, so that its frames are still in memory."""
+        config, sampling = self.config, self.footage.part.sampling
+        whole = (0, len(sampling.indices))
+        known = dict(self.footage.part.statistics)
+        del known["repeated_share"]  # a recording of a screen may stall in one shot only
+        if broken := first_failure(known, config):
+            yield ShotAnalysis([self._lane(whole, known, broken)])
+            return
+        shots = [whole] if self.clip.single_shot else self.footage.shots()
+        for start, stop in shots:
+            if stop - start < config.window.min_frames:
+                short = too_short("shot_too_short", "shot_run_s", stop - start, sampling.fps, config.window.min_frames)
+                yield ShotAnalysis([self._lane((start, stop), known, *short)])
+                continue
+            repeats = {"repeated_share": float(np.mean(np.diff(sampling.indices[start:stop]) == 0))}
+            if broken := first_failure(repeats, config):
+                yield ShotAnalysis([self._lane((start, stop), known, broken, repeats)])
+                continue
+            if len(shots) > 1:
+                self.footage.begin_shot()
+            try:
+                yield self._shot((start, stop), known | repeats)
+            except NotAnalysed:
+                yield ShotAnalysis([self._lane((start, stop), known, NOT_ANALYSED)])
+
+    def as_a_whole(self, all_statistics: bool = False) -> Iterator[ShotAnalysis]:
+        """One lane, of the main character in the whole picture; again after each step, so that an error loses only that.
+
+        Cuts are found while the face is followed. With ``all_statistics``, a broken rule does not end the analysis.
+        """
+        config, part = self.config, self.footage.part
+        sampling = part.sampling
+
+        def judged(lane: Lane) -> Lane:
+            return replace(lane, ended=first_failure(lane.statistics, config))
+
+        lane = judged(self._lane((0, len(sampling.indices)), part.statistics))
+        yield ShotAnalysis([lane])
+        if lane.ended and not all_statistics:
+            return
+        with self.clock.step("census"):
+            census = whole_census(*self.footage.looks(sampling, of_everybody=False), self.canonical, config)
+            if self.footage.transparent:  # the ground beside a person who was cut out is no bar
+                census = replace(census, content=(0, 0, *census.size))
+            clear = clear_of_others(census, sampling.times_s, config)
+            statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config)}
+        lane = judged(replace(lane, census=census, statistics=statistics))
+        yield ShotAnalysis([lane])
+        if (lane.ended and not all_statistics) or statistics["face_run_s"] == 0:
+            return
+        seen = self.footage.sightings(sampling, census.cast, one_shot=self.clip.single_shot is True)
+        with self.clock.step("landmarks"):
+            track = track_of(seen, self.canonical, config)
+        followed = FollowedClip(self.clip.clip_id, sampling, census, clear, track, self.canonical)
+        hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
+        others = [] if hopeless else onlookers([census], sampling, self.footage, self.canonical, config)
+        yield ShotAnalysis([replace(lane, followed=followed)], others)
+
+    def _shot(self, shot: tuple[int, int], known: Mapping[str, float]) -> ShotAnalysis:
+        config, sampling = self.config, self._lane(shot, known).sampling
+        with self.clock.step("census"):
+            looks, borders = self.footage.looks(sampling, of_everybody=True)
+            if self.footage.transparent:
+                looks = replace(looks, content=(0, 0, *looks.size))
+            count = {"people": float(looks.people(config.character))}
+            if crowd := first_failure(count, config):
+                return ShotAnalysis([self._lane(shot, known, crowd, count)])
+            people = people_of(looks, borders, self.canonical, config, self.clip.box)
+        of_shot = {
+            "people": max(count["people"], 1.0),
+            "bars_share": 1 - looks.content[2] * looks.content[3] / (looks.size[0] * looks.size[1]),
+        }
+        lanes, nobody = [], np.ones(shot[1] - shot[0], bool)
+        for number, person in enumerate(people):
+            start, stop = _presence(person.census, sampling)
+            if start < stop:
+                nobody[start:stop] = False
+                lane = replace(self._lane((shot[0] + start, shot[0] + stop), known), number=number)
+                lanes.append(self._followed(lane, person, looks, of_shot))
+        others = []
+        if any(lane.ended is None for lane in lanes):
+            followed = [lane.followed.census for lane in lanes if lane.followed is not None]
+            others = onlookers(followed, sampling, self.footage, self.canonical, config)
+        empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
+        lanes += [self._lane((shot[0] + start, shot[0] + stop), known, *empty) for start, stop in runs_of(nobody)]
+        return ShotAnalysis(lanes, others)
+
+    def _followed(self, lane: Lane, person: Person, looks: Looks, of_shot: Mapping[str, float]) -> Lane:
+        """``lane`` with the landmarks of ``person``, unless the census already breaks a rule."""
+        config, sampling, census = self.config, lane.sampling, person.census
+        clear = clear_of_others(census, sampling.times_s, config)
+        statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config), **of_shot}
+        statistics |= _best_sizes(census, config)
+        panel = None if census.content == looks.content else census.content
+        face = tuple((corners([person.face])[0] / np.tile(looks.size, 2)).clip(0, 1).round(3).tolist())
+        lane = replace(lane, statistics=statistics, face=face, is_person=not person.aside, panel=panel, census=census)
+        own = {f"{person.aside}_in_crop": 1.0} if person.aside else {}
+        if broken := first_failure(statistics | own, config):
+            return replace(lane, ended=broken, cause=own)
+        one_shot = self.clip.single_shot is True or panel is None  # a panel may have cuts of its own
+        try:
+            seen = self.footage.sightings(sampling, census.cast, one_shot=one_shot, panel=panel)
+        except NotAnalysed:
+            return replace(lane, ended=NOT_ANALYSED)
+        with self.clock.step("landmarks"):
+            track = track_of(seen, self.canonical, config)
+        # The name seeds the crop, which is the same within a lane.
+        name = f"{self.clip.clip_id}:{lane.number}:{sampling.indices[0]}"
+        beside = person.neighbours, person.silhouettes
+        followed = FollowedClip(name, sampling, census, clear, track, self.canonical, *beside)
+        statistics = statistics | track_statistics(followed, 0, config)
+        del statistics["windows"]  # they are not counted in advance
+        return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
+
+    def _lane(
+        self,
+        frames: tuple[int, int],
+        statistics: Mapping[str, float],
+        ended: Rejected | None = None,
+        cause: Mapping[str, float] | None = None,
+    ) -> Lane:
+        part, (start, stop) = self.footage.part, frames
+        whole = part.sampling
+        sampling = replace(whole, indices=whole.indices[start:stop], times_s=whole.times_s[start:stop])
+        end_s = float(whole.times_s[stop]) if stop < len(whole.times_s) else part.end_s
+        return Lane(part, sampling, end_s, statistics, ended, cause or {})
+
+
+def _presence(census: Census, sampling: Sampling) -> tuple[int, int]:
+    """The frames that may show the main face: from just after the census frame before it, until just before the next."""
+    looks_s, times_s = census.cast.times_s, sampling.times_s
+    seen = np.flatnonzero([face is not None for face in census.cast.main])
+    start = int(np.searchsorted(times_s, looks_s[seen[0] - 1], "right")) if seen[0] else 0
+    stop = int(np.searchsorted(times_s, looks_s[seen[-1] + 1])) if seen[-1] + 1 < len(looks_s) else len(times_s)
+    return start, stop
+
+
+def _best_sizes(census: Census, config: CurationConfig) -> dict[str, float]:
+    """The largest and the smallest that the face is for as long as a window. Each window then has its own size judged."""
+    heights = [face_height_px(face.points, *census.size) for face in census.cast.main if face is not None]
+    looks = round(config.window.min_frames / config.video.fps * config.census.fps)
+    usual = np.median(sliding_window_view(heights, int(np.clip(looks, 1, len(heights)))), axis=1)
+    return {"face_height_px": float(usual.max()), "face_frame_share": float(usual.min()) / census.content[3]}

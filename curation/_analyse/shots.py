@@ -1,0 +1,22 @@
+"""Splits a clip at the cuts of the whole picture."""
+
+import itertools
+from collections.abc import Iterable
+
+import cv2
+import numpy as np
+
+from faceloom.curation._vision.quality import thumbnail
+from faceloom.curation._vision.shots import CutFinder, DissolveFinder, ShotConfig
+
+
+def find_shots(frames: Iterable[np.ndarray], fps: float, config: ShotConfig) -> list[tuple[int, int]]:
+    """The spans ``[start, stop)`` of ``frames`` (uint8 RGB) between cuts. Each frame of a dissolve is one."""
+    cuts, dissolves = CutFinder(fps, config), DissolveFinder(config)
+    for frame in frames:
+        small = thumbnail(frame)
+        cuts.add(small)
+        dissolves.add(cv2.cvtColor(small, cv2.COLOR_RGB2GRAY).astype(np.float32))
+    mixed = dissolves.frames()
+    at = np.flatnonzero(mixed)
+    return list(itertools.pairwise(sorted({0, *cuts.cuts(), *at.tolist(), *(at + 1).tolist(), len(mixed)})))

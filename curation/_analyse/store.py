@@ -1,0 +1,146 @@
+"""The stored analysis of one clip: results that cost decoding or a network, each under a hash of all that it depends on.
+
+So nothing ever has to be declared stale. Another source, setting or model gives another key, which is simply not there.
+"""
+
+import hashlib
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, is_dataclass
+from typing import Any, Generic, TypeVar
+
+import numpy as np
+import pyarrow as pa
+
+from faceloom import revisions
+from faceloom.shards._format.analysis import Tables
+
+T = TypeVar("T")
+Row = Mapping[str, Any]
+"""A row by column. A list of numbers is a flat array."""
+
+
+class NotAnalysed(Exception):
+    """A result is not stored, and there is no footage to compute it from."""
+
+
+@dataclass(frozen=True)
+class Table(Generic[T]):
+    """One kind of result, and its ``columns`` besides ``clip_id`` and ``key``. ``decode`` undoes ``encode`` to the last bit.
+
+    Raise the ``revision`` if the same inputs give another result, or if the columns change.
+    """
+
+    name: str
+    revision: int
+    columns: Mapping[str, pa.DataType]
+    encode: Callable[[T], Row]
+    decode: Callable[[Row], T]
+
+    @property
+    def schema(self) -> pa.Schema:
+        """With its revision, for those who read the files."""
+        return pa.schema({"clip_id": pa.string(), "key": pa.string(), **self.columns}, {"revision": str(self.revision)})
+
+
+class Store:
+    """Gives the results for the clip ``clip_id`` that an ``earlier`` build has stored, and notes all that are asked for.
+
+    ``source`` identifies the bytes of the clip's file; without it, the store is off, and only computes. Without ``footage``,
+    it computes nothing.
+    """
+
+    def __init__(
+        self, clip_id: str, source: str | None = None, earlier: Tables | None = None, *, footage: bool = True
+    ) -> None:
+        self.source, self.footage = source, footage
+        self.reused = self.computed = 0
+        self._clip_id, self._earlier = clip_id, earlier or {}
+        self._places = {
+            (name, key): at for name, table in self._earlier.items() for at, key in enumerate(table["key"].to_pylist())
+        }
+        self._noted: dict[str, dict[str, pa.Table]] = {}
+        self._decoded: dict[str, list[Any]] = {}
+
+    def get(
+        self, table: Table[T], inputs: object, compute: Callable[[], T], usable: Callable[[T], bool] = lambda _: True
+    ) -> T:
+        """The result for ``inputs``, which :func:`digest` must take: the stored one if it is ``usable``, else a new one.
+
+        Raises :class:`NotAnalysed`, and whatever ``compute`` raises.
+        """
+        if self.source is None:
+            return compute()
+        key = self._key(table, inputs)
+        row = self._noted.get(table.name, {}).get(key)
+        if row is None and (at := self._places.get((table.name, key))) is not None:
+            row = self._earlier[table.name].slice(at, 1)
+        if row is not None and usable(result := table.decode(_cells(row))):
+            self.reused += key not in self._noted.setdefault(table.name, {})
+            self._noted[table.name][key] = row
+            return result
+        if not self.footage:
+            raise NotAnalysed(table.name)
+        self.computed += 1
+        return self.note(table, inputs, compute())
+
+    def note(self, table: Table[T], inputs: object, result: T) -> T:
+        """Store a ``result`` that costs little with the footage at hand, for those who have none. Returns it."""
+        if self.source is None:
+            return result
+        key = self._key(table, inputs)
+        cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
+        schema = table.schema
+        row = pa.table([_column(cells[field.name], field.type) for field in schema], schema=schema)
+        self._noted.setdefault(table.name, {})[key] = row
+        return result
+
+    def earlier(self, table: Table[T]) -> list[T]:
+        """All results of one kind that the earlier build has stored, whatever their inputs were."""
+        if table.name not in self._decoded:
+            self._decoded[table.name] = [*results_in(self._earlier, table)]
+        return self._decoded[table.name]
+
+    def tables(self) -> dict[str, pa.Table]:
+        """All that was asked for, in that order."""
+        return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._noted.items()}
+
+    def _key(self, table: Table[Any], inputs: object) -> str:
+        return digest([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
+
+
+def results_in(tables: Tables, table: Table[T]) -> Iterator[T]:
+    """The results in one of a clip's ``tables``; none if it has another revision."""
+    rows = tables.get(table.name)
+    if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():
+        yield from (table.decode(_cells(rows.slice(at, 1))) for at in range(len(rows)))
+
+
+def digest(inputs: object) -> str:
+    """32 hex digits that stand for JSON values, arrays and dataclasses of those."""
+    return hashlib.sha256(json.dumps(inputs, sort_keys=True, default=_plain).encode()).hexdigest()[:32]
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, np.ndarray):
+        return [value.dtype.str, value.shape, hashlib.sha256(np.ascontiguousarray(value).data).hexdigest()]
+    if isinstance(value, np.generic):
+        return value.item()
+    if is_dataclass(value):
+        return vars(value)
+    raise TypeError(f"a {type(value).__name__} cannot be part of a key")
+
+
+def _column(value: Any, kind: pa.DataType) -> pa.Array:
+    if isinstance(value, np.ndarray):  # much faster than number by number
+        return pa.ListArray.from_arrays([0, value.size], pa.array(value.ravel(), kind.value_type), kind)
+    return pa.array([value], kind)
+
+
+def _cells(row: pa.Table) -> Row:
+    cells = {}
+    for field in row.schema:
+        cell = row[field.name][0]
+        numbers = cell.is_valid and pa.types.is_list(field.type) and pa.types.is_primitive(field.type.value_type)
+        cells[field.name] = cell.values.to_numpy(zero_copy_only=False) if numbers else cell.as_py()
+    return cells

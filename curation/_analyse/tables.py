@@ -1,0 +1,206 @@
+"""The tables of the stored analysis that come from frames. docs/reference/analysis.md describes their columns."""
+
+from dataclasses import astuple
+
+import numpy as np
+import pyarrow as pa
+
+from faceloom.curation._analyse.looks import Looks
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._analyse.store import Row, Table
+from faceloom.curation._analyse.track import Sightings
+from faceloom.curation._vision.continuity import VIEW_SHAPE
+from faceloom.curation.footage.video import Probe
+from faceloom.landmarks.face_networks import Detection
+from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
+from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+
+_FLAGS, _BYTES, _INTS = pa.list_(pa.bool_()), pa.list_(pa.uint8()), pa.list_(pa.int64())
+_FLOATS, _DOUBLES = pa.list_(pa.float32()), pa.list_(pa.float64())
+_SIZE = {"width": pa.int32(), "height": pa.int32()}
+
+
+def _encode_part(of_source: tuple[str, Part]) -> Row:
+    source, part = of_source
+    probed = part.probed
+    return {
+        "source": source,
+        "width": probed.width,
+        "height": probed.height,
+        "has_audio": probed.has_audio,
+        "zero_s": float(probed.pts_s[0]),
+        "statistics": sorted(part.statistics.items()),
+        **vars(part.sampling),
+    }
+
+
+def _decode_part(row: Row) -> tuple[str, Part]:
+    """The probe knows no file, and of the source's frames only when the first is shown."""
+    probed = Probe("", row["width"], row["height"], 0, np.array([row["zero_s"]]), "", "gray", row["has_audio"], True)
+    sampling = Sampling(row["indices"], row["times_s"], row["fps"], row["duration_s"])
+    return row["source"], Part(probed, sampling, dict(row["statistics"]))
+
+
+PARTS: Table[tuple[str, Part]] = Table(
+    "parts",
+    1,
+    {
+        "source": pa.string(),
+        **_SIZE,
+        "has_audio": pa.bool_(),
+        "zero_s": pa.float64(),
+        "indices": _INTS,
+        "times_s": _DOUBLES,
+        "fps": pa.float64(),
+        "duration_s": pa.float64(),
+        "statistics": pa.map_(pa.string(), pa.float64()),
+    },
+    _encode_part,
+    _decode_part,
+)
+"""Each part, with what identifies its source."""
+
+SHOTS: Table[list[tuple[int, int]]] = Table(
+    "shots",
+    1,
+    {"spans": _INTS},
+    lambda spans: {"spans": np.array(spans)},
+    lambda row: [(start, stop) for start, stop in row["spans"].reshape(-1, 2).tolist()],
+)
+
+_FACE = pa.struct(
+    {
+        "box": _DOUBLES,
+        "score": pa.float64(),
+        "enlarged": pa.bool_(),
+        "region": _INTS,
+        "detection": _DOUBLES,
+        "beside": pa.list_(_DOUBLES),
+    }
+)
+
+
+def _encode_looks(looks: Looks) -> Row:
+    def about(face: Face) -> Row:
+        seen, beside = face._sighting, (looks.beside or {}).get(id(face))
+        found = seen and seen.detection
+        return {
+            "box": astuple(face.box),
+            "score": face.score,
+            "enlarged": face.enlarged,
+            "region": seen and seen.region,
+            "detection": found and [found.score, *found.corners.ravel(), *found.eyes.ravel()],
+            "beside": None if beside is None else [*map(astuple, beside)],
+        }
+
+    faces = [face for present in looks.faces for face in present]
+    return {
+        "times_s": looks.times_s,
+        "width": looks.size[0],
+        "height": looks.size[1],
+        "content": np.array(looks.content),
+        "silhouettes": looks.beside is not None,
+        "counts": np.array([*map(len, looks.faces)]),
+        "faces": [*map(about, faces)],
+        "points": np.array([face.points for face in faces], np.float32),
+        "blendshapes": np.array([face.blendshapes for face in faces], np.float32),
+    }
+
+
+def _decode_looks(row: Row) -> Looks:
+    faces, beside = [], {}
+    meshes = row["points"].reshape(-1, POINTS, 3), row["blendshapes"].reshape(-1, BLENDSHAPES)
+    for about, points, blendshapes in zip(row["faces"], *meshes, strict=True):
+        box, seen = Box(*about["box"]), None
+        if about["region"] is not None:
+            score, *places = about["detection"]
+            seen = _Sighting(tuple(about["region"]), Detection(score, *np.reshape(places, (2, 2, 2))), box)
+        faces.append(Face(points, blendshapes, box, about["score"], about["enlarged"], seen))
+        if about["beside"] is not None:
+            beside[id(faces[-1])] = [Box(*each) for each in about["beside"]]
+    remaining = iter(faces)
+    by_look = [[next(remaining) for _ in range(count)] for count in row["counts"]]
+    size, content = (row["width"], row["height"]), tuple(row["content"].tolist())
+    return Looks(row["times_s"], by_look, size, content, beside if row["silhouettes"] else None)
+
+
+CENSUS: Table[Looks] = Table(
+    "census",
+    1,
+    {
+        "times_s": _DOUBLES,
+        **_SIZE,
+        "content": _INTS,
+        "silhouettes": pa.bool_(),
+        "counts": _INTS,
+        "faces": pa.list_(_FACE),
+        "points": _FLOATS,
+        "blendshapes": _FLOATS,
+    },
+    _encode_looks,
+    _decode_looks,
+)
+
+PANELS: Table[tuple[Region, float]] = Table(
+    "panels",
+    1,
+    {"panel": _INTS, "inset": pa.float64()},
+    lambda found: {"panel": np.array(found[0]), "inset": found[1]},
+    lambda row: (tuple(row["panel"].tolist()), row["inset"]),
+)
+
+
+def _encode_sightings(seen: Sightings) -> Row:
+    record = seen.record
+    return {
+        **vars(seen),
+        **{name: getattr(record, name) for name in ("points", "blendshapes", "pose", "width", "height")},
+        "colours": np.nan_to_num(seen.colours).astype(np.uint8),
+        "cuts": np.array(seen.cuts, np.int64),
+        "hash_looks": np.array([*seen.hashes], np.int64),
+        "hashes": np.array([*seen.hashes.values()], np.uint64),
+        "embedded": np.array([*seen.embeddings], np.int64),
+        "embeddings": np.array([*seen.embeddings.values()], np.float32),
+    }
+
+
+def _decode_sightings(row: Row) -> Sightings:
+    count = len(row["times_s"])
+    points, pose = row["points"].reshape(count, POINTS, 3), row["pose"].reshape(count, 4, 4)
+    found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
+    record = LandmarkRecord(points, row["blendshapes"].reshape(count, -1), pose, found, row["width"], row["height"])
+    colours = row["colours"].reshape(count, -1, 3).astype(np.float16)
+    colours[np.isnan(points[:, 0, 0])] = np.nan
+    embedded = row["embedded"].tolist()
+    return Sightings(
+        **{name: row[name] for name in ("times_s", "jumped", "change", "face_change", "sharpness", "mixed")},
+        record=record,
+        rigid=row["rigid"].reshape(count, -1, 3),
+        views=row["views"].reshape(count, *VIEW_SHAPE),
+        colours=colours,
+        cuts=row["cuts"].tolist(),
+        hashes=dict(zip(row["hash_looks"].tolist(), row["hashes"].tolist(), strict=True)),
+        embeddings=dict(zip(embedded, row["embeddings"].reshape(len(embedded), -1), strict=True)) if embedded else {},
+    )
+
+
+TRACKS: Table[Sightings] = Table(
+    "tracks",
+    1,
+    {
+        "times_s": _DOUBLES,
+        **_SIZE,
+        **dict.fromkeys(("points", "blendshapes", "pose", "rigid"), _FLOATS),
+        **dict.fromkeys(("change", "face_change", "sharpness"), _DOUBLES),
+        **dict.fromkeys(("views", "colours"), _BYTES),
+        **dict.fromkeys(("jumped", "mixed"), _FLAGS),
+        "cuts": _INTS,
+        "hash_looks": _INTS,
+        "hashes": pa.list_(pa.uint64()),
+        "embedded": _INTS,
+        "embeddings": _FLOATS,
+    },
+    _encode_sightings,
+    _decode_sightings,
+)

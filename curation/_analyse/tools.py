@@ -1,0 +1,58 @@
+"""The networks of a face worker."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from faceloom.curation._networks.text_networks import TextFinder
+from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Recogniser
+from faceloom.curation._vision.silhouettes import SilhouetteFinder
+from faceloom.curation.config import CurationConfig, built_in, own_measures
+from faceloom.curation.measure._loading.own import Ready, worker_device
+from faceloom.curation.measure.sound import SoundTools
+from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.landmarks.hand_networks import HandFinder
+from faceloom.weights.models import user_path
+
+if TYPE_CHECKING:
+    from faceloom.landmarks.smirk_encoder import SmirkEncoder
+
+
+@dataclass(frozen=True)
+class FaceTools:
+    """The models that a face worker keeps loaded between clips."""
+
+    finder: FaceFinder
+    canonical: CanonicalFace
+    smirk: "SmirkEncoder | None"
+    recogniser: Recogniser | None = None
+    hands: HandFinder | None = None
+    sound: SoundTools | None = None
+    text: TextFinder | None = None
+    """These three are what the built-in measures of those names have loaded."""
+    own: tuple[Ready, ...] = ()
+    _silhouettes: SilhouetteFinder | None = None
+
+    @classmethod
+    def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
+        """Open the FaceLandmarker bundle and whatever else the config asks for."""
+        smirk = None
+        if config.landmarks.backend == "smirk":
+            from faceloom.landmarks.smirk_encoder import SmirkEncoder
+
+            smirk = SmirkEncoder(user_path("smirk-encoder", "landmarks.backend"))
+        model = config.identity_check.model
+        recogniser = None if model == "none" else Recogniser(model, user_path(NETWORKS[model].file, MODEL_KEY))
+        loaded: dict[str, Any] = {
+            measure.name: measure.load("cpu") for measure in built_in(config).values() if measure.wanted_by
+        }
+        own = tuple(each.open(worker_device()) for each in own_measures(config) if each.code is not None)
+        finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
+        silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
+        return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
+
+    def measures(self, config: CurationConfig) -> list[Ready]:
+        """Those that are loaded, in the order of their rules."""
+        loaded = ((measure, getattr(self, measure.name)) for measure in built_in(config).values())
+        return [*(Ready(measure.using(its)) for measure, its in loaded if its is not None), *self.own]

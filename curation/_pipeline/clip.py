@@ -1,0 +1,131 @@
+"""The way of one clip, from top to bottom: analyse, select, cut."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from faceloom.curation._analyse.footage import Footage
+from faceloom.curation._analyse.lanes import Analyst, Lane
+from faceloom.curation._analyse.parts import Part, parts_of
+from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.drafts import Draft, cut_draft
+from faceloom.curation._select.best import best_of_parts, select_best
+from faceloom.curation._select.every_second import Tiled, select_every_second, tile_shot
+from faceloom.curation._select.judging import Judge, WindowMeasure
+from faceloom.curation._select.measures import through
+from faceloom.curation._select.selection import Chosen, Selection
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.view import Shot
+from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.shards._format.analysis import Tables
+
+
+def takes_every_second(clip: Clip, config: CurationConfig) -> bool:
+    """Whether each shot of ``clip`` is filled with windows. If not, only the best windows of its main character are taken."""
+    return config.window.tile or config.character.each or clip.box is not None
+
+
+class ClipPipeline:
+    """Decides ``clip``, and cuts its samples. What the ``store`` has is not computed again.
+
+    With only the canonical face in place of the ``tools``, it selects from the store alone, and cannot cut.
+
+    Methods raise :class:`faceloom.curation.footage.video.VideoError` and whatever a decoder or model raises.
+    ``clock.current`` then names the step, and :attr:`selection` and :attr:`decoder` have what was known by then.
+    """
+
+    def __init__(
+        self,
+        clip: Clip,
+        tools: FaceTools | CanonicalFace,
+        config: CurationConfig,
+        clock: StepClock,
+        store: Store | None = None,
+    ) -> None:
+        self.selection = Selection()
+        self.decoder: str | None = None
+        self._clip, self._config, self._clock, self._store = clip, config, clock, store or Store(clip.clip_id)
+        self._tools, self._canonical = (tools, tools.canonical) if isinstance(tools, FaceTools) else (None, tools)
+        self._footage: Footage | None = None
+        self._was_transparent = False
+        ready = self._tools and self._tools.measures(config)
+        self._measures: Callable[[], Sequence[WindowMeasure]] = (
+            partial(list, ready or ()) if store is None else through(store, config, ready)
+        )
+
+    def decide(self, probed: Probe, all_statistics: bool = False) -> Selection:
+        """Analyse the clip in the file ``probed``, and select its windows.
+
+        ``all_statistics`` goes on after a rule is broken, unless every second is taken.
+        """
+        with self._clock.step("probe"):
+            parts = parts_of(self._clip, probed, self._config.video)
+        for part in parts:
+            self._store.note(PARTS, [part.sampling.times_s], (self._store.source or "", part))
+        return self.decide_parts(parts, all_statistics)
+
+    def decide_parts(self, parts: Sequence[Part], all_statistics: bool = False) -> Selection:
+        """As :meth:`decide`, for the ``parts`` of the clip, the longest first."""
+        if takes_every_second(self._clip, self._config):
+            self.selection = self._every_second(sorted(parts, key=lambda part: part.sampling.times_s[0]))
+        else:
+            self.selection = self._best_windows(parts, all_statistics)
+        return self.selection
+
+    def cut(self, chosen: Chosen, clock: StepClock) -> Draft:
+        """The draft of a window of the selection."""
+        assert self._tools is not None
+        lane, probed = chosen.lane, chosen.lane.part.probed
+        source = self.reader_of(probed), probed, lane.sampling
+        return cut_draft(chosen.clip, chosen.window, *source, self._tools.smirk, self._config, clock, lane.panel)
+
+    def reader_of(self, probed: Probe) -> FrameReader:
+        """A reader of one of the clip's parts. That of the last one may still have its frames in memory."""
+        last = self._footage
+        return last.whole if last is not None and last.part.probed is probed else FrameReader(probed)
+
+    def analysis(self) -> Tables:
+        """What is to be stored. Nothing, if frames had transparent parts: only decoding them all again would tell that."""
+        transparent = self._was_transparent or (self._footage is not None and self._footage.ever_transparent)
+        return {} if transparent else self._store.tables()
+
+    def _every_second(self, parts: Sequence[Part]) -> Selection:
+        lanes: list[Tiled] = []
+        for part in parts:
+            for shot in self._analyst(part).by_shot():
+                lanes += tile_shot(shot, self._judge, brief=self._tools is None)
+            self.decoder = FrameReader.decoder
+        return select_every_second(self._clip, lanes, self._config)
+
+    def _best_windows(self, parts: Sequence[Part], all_statistics: bool) -> Selection:
+        found: list[Selection] = []
+        for part in parts:
+            complete = all_statistics and not found
+            judge_of, selection = partial(self._judge, all_statistics=complete), Selection()
+            for analysis in self._analyst(part).as_a_whole(complete):
+                for selection in select_best(self._clip, analysis, judge_of, self._config, self._clock, complete):
+                    if not found:
+                        self._reached(selection)
+            found.append(selection)
+        return self._reached(best_of_parts(self._clip, found, self._config) if len(found) > 1 else found[0])
+
+    def _reached(self, selection: Selection) -> Selection:
+        self.selection = selection
+        self.decoder = FrameReader.decoder if selection.lane and selection.lane.census else None
+        return selection
+
+    def _analyst(self, part: Part) -> Analyst:
+        """The frames of the part before are let go."""
+        self._was_transparent |= self._footage is not None and self._footage.ever_transparent
+        self._footage = Footage(part, self._store, self._tools, self._config, self._clock)
+        return Analyst(self._clip, self._footage, self._canonical, self._config, self._clock)
+
+    def _judge(self, lane: Lane, others: Sequence[Shot], all_statistics: bool = False) -> Judge:
+        assert lane.followed is not None
+        assert self._footage is not None
+        given = lane.followed, lane.part.probed, self._footage.reader, lane.statistics, self._measures()
+        return Judge(*given, self._config, self._clock, all_statistics=all_statistics, others=others)

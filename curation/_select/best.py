@@ -1,0 +1,94 @@
+"""Selects the few windows of a clip that pass every rule and move most, as ``curate`` does by default."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+
+from faceloom.curation._analyse.lanes import Lane, ShotAnalysis
+from faceloom.curation._clock import StepClock
+from faceloom.curation._select.candidates import (
+    best_measured,
+    best_windows,
+    candidates,
+    candidates_between_extremes,
+    passing_windows,
+    track_statistics,
+)
+from faceloom.curation._select.judging import Judge
+from faceloom.curation._select.pauses import in_pauses
+from faceloom.curation._select.selection import Chosen, Selection, with_span
+from faceloom.curation._vision.likeness import signature
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.view import Shot
+from faceloom.curation.rules.table import first_failure
+
+
+def select_best(
+    clip: Clip,
+    analysis: ShotAnalysis,
+    judge_of: Callable[[Lane, Sequence[Shot]], Judge],
+    config: CurationConfig,
+    clock: StepClock,
+    all_statistics: bool = False,
+) -> Iterator[Selection]:
+    """The selection in the only lane of ``analysis``; again after each step, so that an error loses only that step.
+
+    With ``all_statistics``, the measures see a window even if none passes.
+    """
+    (lane,) = analysis.lanes
+    followed = lane.followed
+    selection = Selection(lane.statistics, lane.ended, lane, leap_marks=followed and followed.track.leap_marks)
+    yield selection
+    if followed is None:
+        return
+    with clock.step("motion"):
+        found = candidates(followed, config)
+        statistics = {**lane.statistics, **track_statistics(followed, len(found), config)}
+        windows = best_windows(found, statistics, config)
+        if config.window.avoid_extremes and windows and not passing_windows(windows[:1], statistics, config):
+            calmer = passing_windows(candidates_between_extremes(followed, config), statistics, config)
+            if calmer:
+                found, windows = calmer, best_windows(calmer, statistics, config)
+    yield replace(selection, statistics=statistics)
+
+    judge = judge_of(replace(lane, statistics=statistics), analysis.onlookers)
+    if windows and (all_statistics or passing_windows(windows[:1], statistics, config)):
+        best = best_measured(found, statistics, config, judge.measured)
+        if config.export.seconds and judge.broken(best[0]) is None:
+            best = in_pauses(best, followed, config, judge.spoken, judge.passed)
+        windows = [judge.noted(window) for window in best]
+    if windows:
+        statistics = statistics | windows[0].statistics
+    rejected = first_failure(statistics, config)
+    selection = replace(selection, statistics=statistics, rejected=rejected, window=next(iter(windows), None))
+    yield selection
+    if rejected is None:
+        track = followed.track
+        likeness = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
+        whole = [replace(each, statistics=statistics | each.statistics) for each in map(judge.with_longer, windows)]
+        yield replace(selection, chosen=recorded(clip, [Chosen(clip, lane, each, likeness) for each in whole]))
+
+
+def best_of_parts(clip: Clip, parts: Sequence[Selection], config: CurationConfig) -> Selection:
+    """The best windows of all ``parts`` of a clip whose size changes. If there are none, the first part's selection."""
+    found = [(each, part) for part in parts for each in part.chosen]
+    best = sorted(found, key=lambda each: -each[0].window.statistics["motion_score"])[: config.window.most]
+    if not best:
+        return parts[0]
+    first, part = best[0]
+    assert part.window is not None
+    # The clip's own row is that of the part which has the best window. Further rows add to it.
+    own = replace(
+        first.window, statistics=dict(part.statistics), text_boxes=part.window.text_boxes, texts=part.window.texts
+    )
+    windows = [own, *(replace(each.window, statistics=own.statistics | each.window.statistics) for each, _ in best[1:])]
+    chosen = [
+        replace(each, window=window, signature=first.signature) for (each, _), window in zip(best, windows, strict=True)
+    ]
+    return replace(part, chosen=recorded(clip, chosen))
+
+
+def recorded(clip: Clip, chosen: Sequence[Chosen]) -> list[Chosen]:
+    """The first window is recorded as ``clip``, and each other as a clip with its own span."""
+    spans = (with_span(clip, each.window, each.lane.sampling, each.lane.part.probed.pts_s[0]) for each in chosen[1:])
+    return [replace(each, clip=own) for each, own in zip(chosen, [clip, *spans], strict=True)]

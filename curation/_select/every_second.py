@@ -1,0 +1,140 @@
+"""Selects every usable second of every lane, and says what became of the others."""
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from faceloom.curation._analyse.lanes import Lane, ShotAnalysis
+from faceloom.curation._select.candidates import Candidate
+from faceloom.curation._select.judging import Judge
+from faceloom.curation._select.measures import Unseen
+from faceloom.curation._select.selection import Chosen, Selection, with_span
+from faceloom.curation._select.tiles import Loss, Tiling, tile
+from faceloom.curation._stretches import LEFTOVER, LIMIT, Stretch
+from faceloom.curation._vision.likeness import signature
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.view import Shot
+from faceloom.shards._format.signatures import Signature
+
+_SAME_S = 1e-3
+
+
+@dataclass(frozen=True, eq=False)
+class Tiled:
+    """A ``lane`` with its windows and losses."""
+
+    lane: Lane
+    tiling: Tiling
+    signature: Signature | None = None
+    unseen: Sequence[Unseen] = ()
+
+
+def tile_shot(
+    shot: ShotAnalysis, judge_of: Callable[[Lane, Sequence[Shot]], Judge], brief: bool = False
+) -> Iterator[Tiled]:
+    """Fill the lanes of ``shot`` with windows. ``judge_of`` takes a lane and the other people in the picture.
+
+    ``brief`` is faster, and gives the same windows and stretches, but not all statistics of what is lost.
+    """
+    seen = {
+        lane: Shot(lane.part.probed, lane.sampling.times_s, lane.sampling.fps, clip.track.record, clip.canonical)
+        for lane in shot.lanes
+        if (clip := lane.followed) is not None
+    }
+    for lane in shot.lanes:
+        if lane.ended is not None:
+            yield Tiled(lane, Tiling([Loss(lane.ended, lane.cause)] * len(lane.sampling.indices)))
+            continue
+        judge = judge_of(lane, [*(own for other, own in seen.items() if other is not lane), *shot.onlookers])
+        with judge.clock.step("motion"):
+            tiling = tile(judge, brief)
+            tiling.windows = [judge.with_longer(window) for window in tiling.windows]
+        track, likeness = judge.clip.track, None
+        if tiling.windows and not brief:
+            likeness = signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings)
+        yield Tiled(lane, tiling, likeness, judge.unseen)
+
+
+def select_every_second(clip: Clip, lanes: Sequence[Tiled], config: CurationConfig) -> Selection:
+    """The selection of ``clip``, from all its ``lanes`` in the order of time."""
+    unseen = [each for tiled in lanes for each in tiled.unseen]
+    taken = _within_limits(lanes, config)
+    if not taken:
+        lane, loss = _costliest(lanes)
+        statistics = {**lane.statistics, **loss.statistics}
+        return Selection(statistics, loss.rule, lane, loss.window, stretches=_stretches(lanes, {}), unseen=unseen)
+    several = sum(tiled.lane.is_person for tiled in lanes) > 1 and clip.box is None
+    if several and clip.person_id is not None and clip.may_show is None:
+        clip = replace(clip, person_id=None, may_show=clip.person_id)
+    chosen: list[Chosen] = []
+    tracks: dict[Lane, str] = {}
+    for tiled, window in taken:
+        lane = tiled.lane
+        own = _clip_of(clip, lane, window) if chosen else clip
+        whole = replace(window, statistics={**lane.statistics, **window.statistics})
+        track = tracks.setdefault(lane, own.clip_id)
+        chosen.append(Chosen(own, lane, whole, tiled.signature, track, _unseen_by(tiled, window)))
+    stretches = _stretches(lanes, {(each.lane, each.window.start): each.clip.clip_id for each in chosen})
+    first = chosen[0]
+    return Selection(first.window.statistics, None, first.lane, first.window, chosen, stretches, several, unseen=unseen)
+
+
+def _clip_of(clip: Clip, lane: Lane, window: Candidate) -> Clip:
+    if clip.box is None and (lane.number or lane.statistics["people"] > 1):
+        clip = replace(clip, box=lane.face)  # two people's windows may have one span
+    return with_span(clip, window, lane.sampling, lane.part.probed.pts_s[0])
+
+
+def _unseen_by(tiled: Tiled, window: Candidate) -> frozenset[str]:
+    first_s, last_s = tiled.lane.sampling.times_s[[window.start, window.stop - 1]]
+    return frozenset(each.measure for each in tiled.unseen if each.t0_s - _SAME_S < first_s and last_s < each.t1_s)
+
+
+def _within_limits(lanes: Sequence[Tiled], config: CurationConfig) -> list[tuple[Tiled, Candidate]]:
+    """The windows that become samples, in the order of time. Where the user limits them, those that move most."""
+    passed = [(tiled, window) for tiled in lanes for window in tiled.tiling.windows]
+    per_minute: Counter[int] = Counter()
+    taken: list[tuple[Tiled, Candidate]] = []
+    for tiled, window in sorted(passed, key=lambda each: -each[1].statistics["motion_score"]):
+        minute = int((tiled.lane.time_s(window.start) - lanes[0].lane.time_s(0)) // 60)
+        if len(taken) < config.window.most and per_minute[minute] < (config.window.per_minute or len(passed)):
+            per_minute[minute] += 1
+            taken.append((tiled, window))
+    return sorted(taken, key=lambda each: (each[0].lane.time_s(each[1].start), each[0].lane.number))
+
+
+def _costliest(lanes: Sequence[Tiled]) -> tuple[Lane, Loss]:
+    """A loss to the rule that cost most frames. Time with somebody in it counts first, and then time of a whole window."""
+    losses = [(tiled.lane, loss) for tiled in lanes for loss in tiled.tiling.losses if loss is not None]
+    losses = [each for each in losses if each[1].window] or [each for each in losses if each[0].face] or losses
+    ((rule, _),) = Counter(loss.rule.rule for _, loss in losses).most_common(1)
+    of_rule = [each for each in losses if each[1].rule.rule == rule]
+    return min(of_rule, key=lambda each: abs(each[1].rule.value - each[1].rule.threshold))
+
+
+def _stretches(lanes: Sequence[Tiled], samples: Mapping[tuple[Lane, int], str]) -> list[Stretch]:
+    """The stretches of all lanes. ``samples`` has the clip id of each chosen window, by its lane and its first frame."""
+    found: list[Stretch] = []
+    for tiled in lanes:
+        lane = tiled.lane
+        causes: list[Candidate | Loss | str | None] = list(tiled.tiling.losses)
+        for window in tiled.tiling.windows:
+            fate = window if (lane, window.start) in samples else LIMIT
+            causes[window.start : window.stop] = [fate] * (window.stop - window.start)
+        at = 0
+        for _, run in itertools.groupby(causes, lambda each: each.rule.rule if isinstance(each, Loss) else id(each)):
+            frames = list(run)
+            cause, when = frames[len(frames) // 2], (lane.number, lane.time_s(at), lane.time_s(at + len(frames)))
+            at += len(frames)
+            if isinstance(cause, Candidate):
+                stretch = Stretch(*when, "kept", sample=samples[lane, cause.start], face=lane.face)
+            elif isinstance(cause, Loss):
+                stretch = Stretch(*when, "rejected", **vars(cause.rule), face=lane.face)
+            else:
+                stretch = Stretch(*when, "unused", cause or LEFTOVER, face=lane.face)
+            if found and stretch.lane is None and (found[-1].lane, found[-1].rule) == (None, stretch.rule):
+                stretch = replace(stretch, t0_s=found.pop().t0_s)  # a dissolve is many shots of one frame
+            found.append(stretch)
+    return found
