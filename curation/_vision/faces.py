@@ -66,7 +66,7 @@ class CensusConfig(Section):
     verify_min_px: int = Field(256, ge=1)
     """Minimum size of the crop in which a candidate is verified, in px. Smaller crops are enlarged."""
     rest: bool = Field(False, exclude_if=lambda rest: not rest)
-    """Whether the detector rests between census frames while a followed face stays in place. The landmarks are still fitted
+    """Whether detection is skipped between census frames while a followed face stays in place. The landmarks are still fitted
     in every frame."""
 
     @model_validator(mode="before")

@@ -186,7 +186,7 @@ def what_if(
         typer.echo(f"{out}: {counted(moved, 'clip')}", err=as_json)
 
 
-@commands.command("explain", epilog="Example: faceloom explain dataset talking_man.mp4")
+@commands.command("explain", epilog="Example: faceloom explain dataset woman.mp4")
 def explain(
     dataset: DatasetFolder,
     clip: Annotated[str, typer.Argument(metavar="CLIP", help="Clip id or source key.")],
@@ -279,7 +279,7 @@ def audit_apply(
         )
 
 
-@commands.command("inspect", epilog="Example: faceloom inspect dataset talking_man.mp4 --out sheets")
+@commands.command("inspect", epilog="Example: faceloom inspect dataset woman.mp4 --out sheets")
 def inspect(
     dataset: DatasetFolder,
     clip: Annotated[str | None, typer.Argument(help="Clip id or source key. Default: every kept clip.")] = None,
