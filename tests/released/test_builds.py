@@ -1,0 +1,109 @@
+"""The builds that 70fac04 left, which have no stored analysis. ``make_builds.py`` made them.
+
+Where a test says that content has changed, and it was meant to, see ``test_released.py``.
+"""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from faceloom.curation.ledger import read_ledger
+from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.index import read_index
+from faceloom.shards.video import decode_video
+from tests import fetched
+from tests.archives import unpack
+from tests.released.content import alike, assert_same_content, done
+from tests.released.make_builds import BUILD, FOOTAGE
+
+FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
+DATASET = FINISHED / "dataset"
+
+
+@pytest.fixture(autouse=True)
+def _unpacked(tmp_path, monkeypatch):
+    """Into the working folder, since the manifest names the footage by a relative path."""
+    unpack(Path(__file__).with_name("70fac04.tar.xz"), tmp_path)
+    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
+    monkeypatch.chdir(tmp_path)
+
+
+def rows(dataset):
+    return {row["source_key"]: row for row in read_ledger(dataset).to_pylist()}
+
+
+def files(folder, pattern="*"):
+    found = (path for path in folder.rglob(pattern) if path.is_file() and "telemetry" not in path.parts)
+    return {path.relative_to(folder): path.read_bytes() for path in found}
+
+
+def test_a_finished_build_is_intact_and_its_command_finds_nothing_to_do(run):
+    before = files(DATASET) | files(FINISHED, "*.mp4")
+
+    assert "every file is intact" in done(run("verify", DATASET))
+    assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
+
+    assert files(DATASET) | files(FINISHED, "*.mp4") == before
+
+
+def test_it_is_audited(run):
+    done(run("audit", DATASET, "--out", "page.html"))
+    query = "SELECT source_key, outcome, rule FROM ledger ORDER BY 1"
+
+    assert "too_short" in Path("page.html").read_text()
+    assert done(run("audit", "sql", DATASET, query, "--csv")).replace('"', "").split()[1:] == [
+        "first.mp4,kept,",
+        "second.mp4,kept,",
+        "third.mp4,rejected,too_short",
+    ]
+
+
+def test_what_if_names_the_clip_that_a_stricter_limit_loses(run):
+    less, more = sorted((row["yaw_p95_deg"], row["clip_id"]) for row in rows(DATASET).values() if not row["rule"])
+
+    answer = done(run("what-if", DATASET, "--set", f"motion.max_yaw_deg={(less[0] + more[0]) / 2}", "--json"))
+
+    assert [clip["clip_id"] for clip in json.loads(answer)["moved_clips"]] == [more[1]]
+
+
+def test_a_person_is_taken_down_from_dataset_and_export(run):
+    gone, stays = (rows(DATASET)[name]["clip_id"] for name in ("first.mp4", "second.mp4"))
+    shard = tar_path(DATASET, 1).read_bytes()
+
+    done(run("takedown", DATASET, "--person", "first"))
+
+    done(run("verify", DATASET))
+    assert sorted(rows(DATASET)) == ["second.mp4", "third.mp4"]
+    assert not read_index(index_path(DATASET, 0)).keys
+    assert tar_path(DATASET, 1).read_bytes() == shard
+    assert [name.stem for name in files(FINISHED / "export", "*.mp4")] == [stays]
+    assert [name for name, data in files(FINISHED).items() if gone.encode() in data] == []
+
+
+@pytest.mark.e2e
+def test_an_unfinished_build_ends_as_the_release_ended_it(run, task_file):
+    dataset = UNFINISHED / "dataset"
+    committed = {path: path.stat().st_mtime_ns for path in (ledger_path(dataset, 0), tar_path(dataset, 0))}
+    assert not ledger_path(dataset, 1).exists()
+
+    done(run(*BUILD, "--out", UNFINISHED))
+
+    assert {path: path.stat().st_mtime_ns for path in committed} == committed
+    done(run("verify", dataset))
+    record, released = DatasetRecord.load(dataset), DatasetRecord.load(DATASET)
+    assert record.complete
+    assert (record.config, record.config_fingerprint) == (released.config, released.config_fingerprint)
+    assert record.fingerprints == released.fingerprints
+    assert_same_content(dataset, DATASET, "base")
+    decided = ["clip_id", "outcome", "rule"]
+    assert read_ledger(dataset, decided) == read_ledger(DATASET, decided)
+
+    exported, expected = files(UNFINISHED / "export"), files(FINISHED / "export")
+    assert exported.keys() == expected.keys()
+    for name in expected:
+        if name.suffix == ".mp4":
+            assert alike(decode_video(exported[name]), decode_video(expected[name]), 0.1), name
+        elif name.suffix == ".txt":
+            assert exported[name] == expected[name]
