@@ -79,10 +79,13 @@ def running_rank(folder: Path, strategy: Strategy, replicas: int) -> Any:
 
 
 @pytest.fixture(scope="module", params=["ddp", "fsdp"])
-def uninterrupted(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Any]:
-    """The checkpoints of a run on two ranks, and the weights with which it ended."""
+def uninterrupted(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> tuple[Path, Any, Strategy]:
+    """The checkpoints of a run on two ranks, the weights with which it ended, and its strategy."""
     folder = tmp_path_factory.mktemp("uninterrupted")
-    return folder / "checkpoints", run_ranks(folder, 2, running_rank, folder / "checkpoints", request.param, 1)[0]
+    weights = run_ranks(folder, 2, running_rank, folder / "checkpoints", request.param, 1)[0]
+    return folder / "checkpoints", weights, request.param
 
 
 @pytest.mark.parametrize(
@@ -95,19 +98,18 @@ def uninterrupted(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempP
     ],
 )
 def test_training_goes_on_at_another_number_of_ranks_as_if_never_stopped(
-    tmp_path: Path, uninterrupted: tuple[Path, Any], world: int, strategy: Strategy, replicas: int
+    tmp_path: Path, uninterrupted: tuple[Path, Any, Strategy], world: int, strategy: Strategy, replicas: int
 ) -> None:
-    folder, expected = uninterrupted
+    folder, expected, _ = uninterrupted
     for weights in run_ranks(tmp_path, world, running_rank, folder, strategy, replicas):
         for name, value in expected.items():
             torch.testing.assert_close(weights[name], value, rtol=1e-5, atol=1e-5)
 
 
-@pytest.mark.parametrize(("uninterrupted", "strategy"), [("ddp", "ddp"), ("fsdp", "fsdp")], indirect=["uninterrupted"])
 def test_training_goes_on_at_the_same_number_of_ranks_bit_for_bit(
-    tmp_path: Path, uninterrupted: tuple[Path, Any], strategy: Strategy
+    tmp_path: Path, uninterrupted: tuple[Path, Any, Strategy]
 ) -> None:
-    folder, expected = uninterrupted
+    folder, expected, strategy = uninterrupted
     for weights in run_ranks(tmp_path, 2, running_rank, folder, strategy, 1):
         assert all(torch.equal(weights[name], value) for name, value in expected.items())
 
