@@ -7,10 +7,11 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._analyse.census import census_times
+from faceloom.curation._analyse.looks import Looks, look_at
 from faceloom.curation._framing.crop import CropWindow, head_boxes
-from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
-from faceloom.curation._framing.neighbours import corners, covered, crop_apart
-from faceloom.curation._vision.bars import BarFinder
+from faceloom.curation._framing.export_crop import ExportConfig, choose_frame
+from faceloom.curation._framing.neighbours import corners
+from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.bystanders import bystanders
 from faceloom.curation._vision.character import Cast, _linked, face_height_px
 from faceloom.curation._vision.faces import FaceFinder
@@ -22,7 +23,7 @@ from faceloom.curation.model_files import _silhouette_weights, census_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.landmarks.landmarker import Box, Face, landmark_box
+from faceloom.landmarks.landmarker import Box, Face, Region, landmark_box
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -88,43 +89,30 @@ class Reframer:
         config, size = self._config, (probed.width, probed.height)
         looks_s = census_times(probed.pts_s[shown], fps, config)
         known = [landmark_box(each, *size) for each in points]
-        reader, bars, faces = FrameReader(probed), BarFinder(), []
-        beside: dict[int, list[Box]] = {}
-        for frame in reader.frames(np.searchsorted(probed.pts_s, looks_s)):
-            bars.add(frame)
-            faces.append(self._finder.census(frame))
-            if self._silhouettes is not None:
-                beside |= self._silhouettes.beside(frame, faces[-1])
-        content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else bars.content())
+        reader = FrameReader(probed)
+        # The clip's person may be small beside another face, so every face counts as a character and gets its silhouettes.
+        everybody = config.character.model_copy(update={"second_face_area": 0.0})
+        frames = reader.frames(np.searchsorted(probed.pts_s, looks_s))
+        looks = look_at(frames, looks_s, self._finder, self._silhouettes, everybody)
+        content = tuple(meta.get("panel_xywh", ())) or ((0, 0, *size) if reader.transparent else looks.content)
         within = (looks_s[0] <= times_s) & (times_s <= looks_s[-1])
-        cast = _cast(looks_s, faces, known, times_s)
+        cast = _cast(looks_s, looks.faces, known, times_s)
         own = [box for box, inside in zip(known, within, strict=True) if inside]
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
         others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
-        others["person"] += [Box(*head) for head in meta.get("others_xyxy", ())]
-        face_px = float(np.median(face_height_px(points, *size)))
-        subject = Subject(boxes, face_px, content, others["poster"] + others["mirror"])
+        people = others.pop("person") + [Box(*head) for head in meta.get("others_xyxy", ())]
+        around = Surroundings(others, people, bodies=_bodies(looks, cast, content))
+        subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         limits = config.crop.max_upscale, config.character.min_face_window_share
-        silhouettes = lasting({look: beside.get(id(face), ()) for look, face in enumerate(cast.main) if face}, content)
-        bodies = between(silhouettes, looks_s, looks_s[0], looks_s[-1])
-        crop = crop_apart(
-            subject, others["person"], [], lambda each: choose_frame(each, self._wanted, *limits), config.crop, bodies
-        )
-        seen = {kind: max(map(crop.part_inside, heads), default=0.0) for kind, heads in others.items()}
-        if seen["person"]:
+        crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
+        statistics = around.statistics(crop, subject)
+        if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
-        statistics = {
-            "upscale": crop.upscale,
-            **face_in(crop, subject),
-            "silhouette_share": covered(crop, bodies),
-            "poster_in_crop": seen["poster"],
-            "mirror_in_crop": seen["mirror"],
-        }
         if self._text is not None and first_failure(statistics, config) is None:
             step = max(1, min(round(fps / TEXT_LOOKS_PER_S), len(shown)))
-            looks = shown[step // 2 :: step]
-            nearest = np.abs(times_s - probed.pts_s[looks][:, None]).argmin(axis=1)
-            text = find_text(reader.frames(looks), points[nearest], crop, self._text)
+            searched = shown[step // 2 :: step]
+            nearest = np.abs(times_s - probed.pts_s[searched][:, None]).argmin(axis=1)
+            text = find_text(reader.frames(searched), points[nearest], crop, self._text)
             statistics |= {"text_share": text.share, "face_text_share": text.face_share}
         broken = first_failure(statistics, config)
         if broken is None:
@@ -136,12 +124,20 @@ class Reframer:
         character = self._config.character
         aside = bystanders(cast, size, self._canonical, self._config.bystanders)
         least = min(character.second_face_frame_share * frame_area, character.second_face_area * own_area)
-        found: dict[str, list[Box]] = {"person": [], "poster": [], "mirror": []}
+        found: dict[str, list[Box]] = {kind: [] for kind in ("person", *ASIDE)}
         for track in cast.tracks:
             kind = next((one.kind for one in aside if one.faces is track), "person")
             if kind != "person" or sum(face.box.area >= least for face in track.values()) > character.max_contested_run:
                 found[kind] += [Box(*head) for head in head_boxes(corners([f.box for f in track.values()])).tolist()]
         return found
+
+
+def _bodies(looks: Looks, cast: Cast, content: Region) -> list[Box] | None:
+    """The silhouettes beside the main face; None if they were not searched for."""
+    if looks.beside is None:
+        return None
+    beside = {look: looks.beside[id(face)] for look, face in enumerate(cast.main) if face}
+    return between(lasting(beside, content), looks.times_s, looks.times_s[0], looks.times_s[-1])
 
 
 def _cast(looks_s: np.ndarray, faces: list[list[Face]], known: list[Box], times_s: np.ndarray) -> Cast:
