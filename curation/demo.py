@@ -1,6 +1,6 @@
-"""The demo's footage: real clips, decided with the default thresholds, and one truncated file, because no real clip fails."""
+"""The demo's footage: real clips, and one truncated file, because no real clip fails."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -27,7 +27,7 @@ _HEAD = (slice(0, 288), slice(80, 368))
 
 @dataclass(frozen=True)
 class DemoClip:
-    """A clip of the demo, its footage (a name in ``models.toml``), and its outcome with the default thresholds.
+    """A clip of the demo, its footage (a name in ``models.toml``), and its outcome in ``faceloom demo``.
 
     ``because`` is the rule that rejects the clip, or the class of the error it fails with. It is empty for a kept clip.
     ``share`` is how much of the file the clip has, counted from the beginning.
@@ -43,9 +43,9 @@ class DemoClip:
 DEMO = (
     DemoClip("woman.mp4", "demo/woman.mp4", "kept"),
     DemoClip("man.mp4", "demo/man.mp4", "rejected", "too_short"),
-    DemoClip("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "face_lost"),
-    DemoClip("man_in_car.mp4", "demo/carphone_pristine.mp4", "rejected", "face_too_small"),
-    DemoClip("two_men.mp4", "demo/two_men.mp4", "rejected", "second_face"),
+    DemoClip("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "no_face"),
+    DemoClip("man_in_car.mp4", "demo/carphone_pristine.mp4", "kept"),
+    DemoClip("two_men.mp4", "demo/two_men.mp4", "kept"),
     # In a few frames, the rabbit's face is taken for a person's.
     DemoClip("rabbit.mp4", "demo/bigbuckbunny.mp4", "rejected", "no_face"),
     # Among the bicycles, someone's face shows for a moment.
@@ -103,13 +103,15 @@ def _outdated(video: Path, *sources: Path) -> bool:
 def outcome_lines(rows: Iterable[Mapping[str, object]]) -> list[str]:
     """One line per clip of the manifest, with its outcome in words. ``rows`` are the rows of the ledger."""
     rows = list(rows)
-    samples = [row["of_clip"] or row["clip_id"] for row in rows if row["outcome"] == "kept"]
+    samples = [row for row in rows if row["outcome"] == "kept"]
     clips = [row for row in rows if row["of_clip"] is None]
     width = max(len(str(row["source_key"])) for row in clips)
-    return [f"{row['source_key']:{width}}  {_in_words(row, samples.count(row['clip_id']))}" for row in clips]
+    return [f"{row['source_key']:{width}}  {_in_words(row, samples)}" for row in clips]
 
 
-def _in_words(row: Mapping[str, object], samples: int) -> str:
+def _in_words(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]) -> str:
     if row["outcome"] == "kept":
-        return f"kept      {counted(samples, 'sample')}"
+        lanes = [each.get("lane") for each in samples if row["clip_id"] in (each["clip_id"], each["of_clip"])]
+        people = f" of {len({*lanes})} people, each in a lane of their own" if len({*lanes}) > 1 else ""
+        return f"kept      {counted(len(lanes), 'sample')}{people}"
     return f"{row['outcome']:10}{why_not_kept(row)}"

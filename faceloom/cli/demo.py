@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
-_BEST_WINDOWS = ["character.each=false", "character.silhouettes=false", "window.tile=false", "video.piece_s=0"]
-"""The demo takes only the best windows of each clip, which is quicker than every second."""
-FOOTAGE = ["flow.scale=0.25", "run.block_clips=4", "window.most=4", *_BEST_WINDOWS]
-"""Overrides of the config ``cpu``. Every threshold has its default."""
+_SMALL_FACES = ["character.min_face_px=36", "crop.max_upscale=6"]
+"""The two men are filmed at 320 × 240, and their faces are about 40 and 50 px high."""
+FOOTAGE = [*_SMALL_FACES, "run.block_clips=4"]
+"""Overrides of the recipe of ``faceloom build``. Every other threshold has its default."""
 
 _SHORT = ["stages.base.steps=400", "stages.motion.steps=40", "stages.identity.steps=20", "stages.joint.steps=4"]
 """Overrides of the config ``demo``, for a minute of training."""
@@ -65,9 +65,11 @@ def demo(
     console = text_console()
     dataset, run = out / "dataset", out / "run"
     encoder = _face_encoder(of["curate"], console)
-    _make_dataset(
-        DEMO, out, "cpu", [*FOOTAGE, *of["curate"], f"face.encoder={encoder}"], of["encode"], dataset, console
-    )
+    told = f"note: the demo's videos are small, so it builds with --set {' --set '.join(_SMALL_FACES)}"
+    console.print(told, highlight=False, soft_wrap=True)
+    # The recipe extends the config `quick`. Naming that keeps the flow on the CPU on any machine.
+    curating = [*FOOTAGE, *of["curate"], f"face.encoder={encoder}"]
+    _make_dataset(DEMO, out, "quick", curating, of["encode"], dataset, console)
     page, sheets = out / "audit.html", out / "contact-sheets"
     list(inspect(dataset, sheets))
     drawn, moved = landmark_videos(dataset, out / "videos", out / "landmarks")
@@ -115,7 +117,7 @@ def _long_training(out: Path, of: dict[str, list[str]], animation: "AnimateConfi
     from faceloom.training.demo import split, unlearned
 
     dataset, training, held_out, run = out / "dataset", out / "training", out / "held-out", out / "run"
-    curating = ["face.encoder=patches", *_BEST_WINDOWS, *of["curate"]]
+    curating = ["face.encoder=patches", *of["curate"]]
     _make_dataset(DEMO_MAN, out, "demo", curating, of["encode"], out, console)
     split(dataset, training, held_out, held_out_keys())
     _train(training, run, of["train"], held_out, console)
@@ -150,7 +152,7 @@ def _make_dataset(
 
 def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], encoding: list[str]) -> bool:
     """Whether the commands that follow can resume with the content of ``dataset``."""
-    from faceloom.building._request import Request
+    from faceloom.building._recipe import Recipe
     from faceloom.curation.preflight import prepare
     from faceloom.runtime.lease_file import lease_path, sighting
     from faceloom.shards.verify import verify as problems_of
@@ -159,10 +161,9 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
 
     driver = sighting(lease_path(dataset))
     if driver is not None and driver.at_work:
-        return True  # `curate` reports which driver it is
-    request = Request(manifest, dataset.parent, config=settings, overrides=curating)
+        return True  # `build` reports which driver it is
     try:
-        plan = prepare(request.recipe.settings(begun=request.begun_with()), manifest, dataset)
+        plan = prepare(Recipe(config=settings, overrides=curating).settings(), manifest, dataset)
         if plan.finished:
             prepare_encoding(config.load(EncodeConfig, "demo", encoding), dataset)
     except UserError:

@@ -34,6 +34,10 @@ def test_every_clip_is_told_by_its_name_and_in_words() -> None:
     rows = [
         nothing | {"clip_id": "a", "source_key": "long.mp4", "path": "/v/long.mp4", "outcome": "kept"},
         nothing | {"clip_id": "b", "source_key": "long.mp4", "path": "/v/long.mp4", "outcome": "kept", "of_clip": "a"},
+        *(
+            nothing | {"clip_id": name, "source_key": "two.mp4", "outcome": "kept", "of_clip": of_clip, "lane": lane}
+            for name, of_clip, lane in (("e", None, 1), ("f", "e", 0), ("g", "e", 1))
+        ),
         nothing
         | {"clip_id": "c", "source_key": "s.mp4", "path": "/v/s.mp4", "outcome": "rejected"}
         | {"rule": "too_short", "value": 1.0, "threshold": 2.667},
@@ -43,6 +47,7 @@ def test_every_clip_is_told_by_its_name_and_in_words() -> None:
     ]
     assert outcome_lines(rows) == [
         "long.mp4  kept      2 samples",
+        "two.mp4   kept      3 samples of 2 people, each in a lane of their own",
         "s.mp4     rejected  lasts 1.0 s (minimum 2.7 s)",
         "bad.mp4   failed    has zero bytes",
     ]

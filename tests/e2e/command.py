@@ -28,7 +28,9 @@ CHEAP_SETTINGS = (
 )
 # No network of torch at all, which takes longer to import than a clip takes to decide.
 BARE = ("--set", "flow.model=none", "--set", "face.encoder=none")
-CHEAP_DEMO = ("flow.model=raft-small", "flow.iterations=2", "window.most=2")
+CHEAP_DEMO = ("flow.model=raft-small", "flow.scale=0.25", "flow.iterations=2", "flow.every=4")
+# For faces that are as small as those of the tests' footage. The talking man also tilts his head.
+SMALL_FACES = ("character.min_face_px=36", "crop.max_upscale=6", "motion.max_roll_deg=35")
 _SHORT_DEMO = (
     *(f"curate.{setting}" for setting in CHEAP_DEMO),
     *("train.stages.base.steps=30", "train.stages.motion.steps=2", "train.stages.identity.steps=2"),
@@ -108,6 +110,12 @@ def curate_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
     """The arguments of :func:`curate`, the same for every run that is to be compared."""
     settings = [argument for setting in CHEAP_SETTINGS for argument in ("--set", setting)]
     return ("curate", "--config", "demo", *settings, "--manifest", manifest, "--out", out)
+
+
+def build_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
+    """The arguments of a cheap ``faceloom build`` with pieces of one window, the same for all runs that are compared."""
+    chosen = (*CHEAP_SETTINGS, *SMALL_FACES, "video.piece_s=4", "face.encoder=patches")
+    return ("build", manifest, "--out", out, *(argument for setting in chosen for argument in ("--set", setting)))
 
 
 @contextmanager

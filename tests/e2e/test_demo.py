@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -56,11 +57,9 @@ def demo(ended: Demo) -> Path:
 @pytest.fixture(scope="module")
 def kept(demo: Path) -> dict[str, dict[str, object]]:
     """The fields of the first sample of each kept clip by its source key, as the webdataset library finds them."""
-    tars = [str(tar) for tar in sorted((demo / "dataset/shards").glob("*.base.tar"))]
     found = {}
-    for raw in webdataset.WebDataset(tars, shardshuffle=False, empty_check=False):
-        fields: dict[str, object] = {name: decode_field(name, raw[name]) for name in FIELDS if name in raw}
-        found.setdefault(str(_meta(fields)["source_key"]), fields | {"key": raw["__key__"]})
+    for fields in _samples(demo):
+        found.setdefault(str(_meta(fields)["source_key"]), fields)
     return found
 
 
@@ -69,13 +68,27 @@ def sample(kept: dict[str, dict[str, object]]) -> dict[str, object]:
     return kept["woman.mp4"]
 
 
-def test_real_clips_have_their_outcomes_at_the_default_thresholds(demo: Path) -> None:
+def test_real_clips_have_their_outcomes_under_the_recipe_of_a_build(demo: Path) -> None:
     settings = recorded_config(DatasetRecord.load(demo / "dataset").config)
-    cheaper = {name: getattr(settings, name) for name in ("flow", "run", "window")}
-    assert settings == load(CurationConfig, "quick").model_copy(update=cheaper)
+    recipe = load(CurationConfig, "build", ["character.min_face_px=36", "crop.max_upscale=6"])
+    own = {"flow", "face", "run", "measures"}
+    assert settings.model_dump(exclude=own) == recipe.model_dump(exclude=own)
+    assert settings.measures.keys() == recipe.measures.keys()
     rows = manifest_rows(read_ledger(demo / "dataset")).to_pylist()
     found = {row["source_key"]: (row["outcome"], row["rule"] or row["error"] or "") for row in rows}
     assert found == {clip.name: (clip.outcome, clip.because) for clip in DEMO}
+
+
+def test_each_of_the_two_men_has_a_lane_and_samples_that_show_him_alone(demo: Path) -> None:
+    rows = [row for row in read_ledger(demo / "dataset").to_pylist() if row["source_key"] == "two_men.mp4"]
+    lanes = {row["clip_id"]: row["lane"] for row in rows if row["outcome"] == "kept"}
+    assert {*lanes.values()} == {0, 1}
+    faces_x = (87, 202)  # the middle of each man's face, px
+    for fields in _samples(demo):
+        if fields["key"] in lanes:
+            x, _, width, _ = _meta(fields)["crop_xywh"]
+            assert [lane for lane, at in enumerate(faces_x) if x < at < x + width] == [lanes.pop(fields["key"])]
+    assert not lanes
 
 
 def test_the_end_is_short_and_names_every_clip_and_what_to_open(ended: Demo) -> None:
@@ -126,11 +139,9 @@ def test_a_demo_begins_anew_where_another_one_was_or_one_was_damaged(demo: Path,
     """Only as far as it is decided: what is begun anew, and what is gone on with."""
     dataset = tmp_path / "dataset"
     shutil.copytree(demo / "dataset", dataset)
-    same = demo / "manifest.parquet", dataset, "cpu", [*FOOTAGE, *CHEAP_DEMO], []
+    same = demo / "manifest.parquet", dataset, "quick", [*FOOTAGE, *CHEAP_DEMO, "face.encoder=patches"], []
     assert goes_on(*same)
-    assert not goes_on(
-        demo / "manifest.parquet", dataset, "cpu", [*FOOTAGE, *CHEAP_DEMO, "character.min_face_px=50"], []
-    )
+    assert not goes_on(*same[:3], [*same[3], "character.min_face_px=50"], [])
     tar = next(tar for tar in (dataset / "shards").glob("*.base.tar") if tar.stat().st_size > 10**6)
     data = bytearray(tar.read_bytes())
     data[5000] ^= 1
@@ -143,7 +154,7 @@ def test_there_is_a_contact_sheet_of_every_kept_clip_and_no_other(
 ) -> None:
     sheets = list((demo / "contact-sheets").iterdir())
     assert "woman.mp4.png" in {sheet.name for sheet in sheets}
-    assert len(sheets) == 2
+    assert len(sheets) == len([*_samples(demo)])
     assert all(min(cv2.imread(str(sheet)).shape[:2]) > 400 for sheet in sheets)
 
 
@@ -241,6 +252,12 @@ def test_a_portrait_without_a_face_ends_retargeting_by_a_message(demo: Path, tmp
     done = faceloom("landmarks", "retarget", *arguments, exit_code=2)
     assert f"{wall}: no face found" in done.stderr
     assert "Traceback" not in done.stderr
+
+
+def _samples(demo: Path) -> Iterator[dict[str, object]]:
+    tars = [str(tar) for tar in sorted((demo / "dataset/shards").glob("*.base.tar"))]
+    for raw in webdataset.WebDataset(tars, shardshuffle=False, empty_check=False):
+        yield {name: decode_field(name, raw[name]) for name in FIELDS if name in raw} | {"key": raw["__key__"]}
 
 
 def _drawn_at(drawn: np.ndarray, points_px: np.ndarray) -> list[bool]:
