@@ -1,15 +1,17 @@
 """Whether a run that is killed again and again ends with the bytes of an undisturbed one.
 
-    python -m bench.kills [--kills 50] [--seed 0] [--clips 12] [--folder DIR] [--json]
+    python -m bench.kills [--kills 50] [--seed 0] [--clips 12] [--folder DIR] [--json FILE]
 
-The real ``faceloom curate`` runs on a Ray cluster of three raylets with one CPU each, all on this machine. It curates the
-clips in blocks of two, with two face workers, one flow worker and the cheapest flow. Up to six times per run, SIGKILL
-hits a worker, a node's raylet (with or without a replacement), the driver (which is restarted), or the driver and the
-whole cluster. The seed fixes what is killed and when; which clip and instruction that hits varies.
+The real ``faceloom build`` runs on a Ray cluster of three raylets with one CPU each, all on this machine. It curates the
+clips in blocks of two, with two face workers, one flow worker and the cheapest flow. Some clips show two people, and are
+cut into pieces. Up to six times per run, SIGKILL hits a worker, a node's raylet (with or without a replacement), the driver
+(which is restarted), or the driver and the whole cluster. The seed fixes what is killed and when; which clip and
+instruction that hits varies.
 
-A run is *identical* if every file but the telemetry has the bytes of an undisturbed run, each clip has one ledger row, no
-clip is blamed for a death, and no clip of a committed block went to a worker again. Exits 1 otherwise. *Calls repeated*
-counts clips given to the same pool again, by what was killed last, from the notes of ``bench/witness.py``.
+A run is *identical* if every file of its dataset but the telemetry has the bytes of an undisturbed run, each clip has its
+ledger rows, no clip is blamed for a death, and no clip of a committed block went to a worker again. Exits 1
+otherwise. *Calls repeated* counts clips given to the same pool again, by what was killed last, from the notes of
+``bench/witness.py``.
 
 Limits:
 
@@ -46,10 +48,11 @@ from rich.table import Table
 import faceloom
 from bench.reader import machine
 from bench.witness import Call, calls, in_hand
-from faceloom.curation.ledger import committed, manifest_rows, read_ledger
+from faceloom.curation.ledger import committed, read_fragments, read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.shards.dataset import DatasetRecord
-from tests.e2e.command import CHEAP_SETTINGS, curate_arguments, kill_all, tree
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.weights.node_models import bring_to_node
+from tests.e2e.command import CHEAP_SETTINGS, build_arguments, kill_all, tree
 from tests.footage import write_clips
 
 KINDS = {
@@ -63,6 +66,7 @@ KINDS = {
 SETTINGS = ("run.face.workers=2", "run.flow.workers=1")
 KILLS_A_RUN = 6
 """At most: with more, blocks are seldom committed between two of them."""
+_TWO_MEN = "demo/two_men.mp4"
 _STORE_BYTES = 200 * 2**20
 _STUCK_S = 300.0
 # Ray's defaults find out about a dead node in 15 s or more.
@@ -92,7 +96,7 @@ def schedule(seed: int, count: int) -> list[Shot]:
 
 @dataclass
 class Trial:
-    """One dataset: the manifest curated under fire, until it is finished."""
+    """One build: the manifest curated under fire, until it is finished."""
 
     out: Path
     fired: list[tuple[Shot, float]] = field(default_factory=list)
@@ -102,6 +106,11 @@ class Trial:
     resumes: int = 0
     faults: list[str] = field(default_factory=list)
     seconds: float = 0.0
+
+    @property
+    def dataset(self) -> Path:
+        """What is compared."""
+        return self.out / "dataset"
 
     @property
     def notes(self) -> Path:
@@ -206,7 +215,7 @@ class Attack:
     def __init__(self, cluster: Raylets, manifest: Path, seed: int) -> None:
         self._cluster = cluster
         self._manifest = manifest
-        self._blocks = open_manifest(manifest).clips  # at most
+        self._blocks = 2 * open_manifest(manifest).clips  # at most: a clip has up to two pieces
         self._random = random.Random(seed)
 
     def carry_out(self, trial: Trial, shots: list[Shot]) -> None:
@@ -222,7 +231,7 @@ class Attack:
                         return
                 elif self._shoot(trial, driver, shots[0].kind, hit):
                     trial.fired.append((shots.pop(0), time.time()))
-                    trial.committed.append((time.time(), frozenset(committed(trial.out, self._blocks))))
+                    trial.committed.append((time.time(), frozenset(committed(trial.dataset, self._blocks))))
                 if (driver.poll() or 0) < 0:
                     trial.resumes += 1
                     driver = self._drive(trial)
@@ -233,7 +242,7 @@ class Attack:
 
     def _drive(self, trial: Trial) -> subprocess.Popen[bytes]:
         settings = [part for setting in SETTINGS for part in ("--set", setting)]
-        command = [*curate_arguments(self._manifest, trial.out), *settings, "--address", self._cluster.address]
+        command = [*build_arguments(self._manifest, trial.out), *settings, "--address", self._cluster.address]
         log = trial.out.with_name(f"{trial.out.name}.{trial.resumes}.log")
         with log.open("wb") as stream:
             return subprocess.Popen(
@@ -278,7 +287,7 @@ class Attack:
         return False
 
     def _state(self, trial: Trial) -> str:
-        done = len(committed(trial.out, self._blocks))
+        done = len(committed(trial.dataset, self._blocks))
         kills = ", ".join(shot.kind for shot, _ in trial.fired)
         return f"{self._cluster.spare} nodes beside the head, {done} blocks committed; killed: {kills}"
 
@@ -336,32 +345,34 @@ class _Stuck(Exception):
 
 def check(trial: Trial, manifest: Path, undisturbed: Mapping[str, str]) -> None:
     """Note in ``trial.faults`` what differs from the manifest and from an undisturbed run, and what was done in vain."""
-    blocks = [*open_manifest(manifest).blocks(DatasetRecord.load(trial.out).manifest.block_clips)]
-    wanted = Counter(clip.clip_id for block in blocks for clip in block)
-    found = Counter(manifest_rows(read_ledger(trial.out))["clip_id"].to_pylist())
-    if found != wanted:
-        trial.faults.append(f"lost {[*(wanted - found)]}, repeated {[*(found - wanted)]}")
-    written = tree(trial.out)
+    rows = read_ledger(trial.dataset).to_pylist()
+    wanted = {clip.source_key for block in open_manifest(manifest).blocks(256) for clip in block}
+    lost = wanted - {row["source_key"] for row in rows}
+    repeated = [clip for clip, count in Counter(row["clip_id"] for row in rows).items() if count > 1]
+    if lost or repeated:
+        trial.faults.append(f"lost {sorted(lost)}, repeated {repeated}")
+    written = tree(trial.dataset)
     for name in sorted({*written, *undisturbed}):
         if written.get(name) != undisturbed.get(name):
             trial.faults.append(f"{name} differs")
-    block_of = {clip.clip_id: number for number, block in enumerate(blocks) for clip in block}
+    blocks = range(DatasetRecord.load(trial.dataset).manifest.blocks)
+    fragments = read_fragments([ledger_path(trial.dataset, block) for block in blocks], ["clip_id"])
+    block_of = {clip: block for block, fragment in enumerate(fragments) for clip in fragment["clip_id"].to_pylist()}
     for when, done in trial.committed:
         again = {block_of[call.clip_id] for call in calls(trial.notes) if call.began > when} & done
         trial.faults += [f"block {block} was committed, and its clips worked on again" for block in sorted(again)]
-    rows = read_ledger(trial.out).to_pylist()
     trial.faults += [f"{row['source_key']}: {row['message']}" for row in rows if row["error"] == "WorkerDied"]
 
 
 def made_manifest(folder: Path, count: int) -> Path:
-    """``count`` clips of the demo's footage: three of four are spans of the talking man, which are kept."""
+    """``count`` clips of the demo's footage. Of every four, two show the talking man, one two men, and one gives nothing."""
     footage = write_clips(folder / "videos")
-    man = footage["talking_man.mp4"].path
+    man, men = footage["talking_man.mp4"].path, str(bring_to_node({_TWO_MEN: "bench.kills"})[_TWO_MEN])
     others = [footage[name].path for name in ("too_short.mp4", "cut_short.mp4", "frozen.mp4", "bicycles.mp4")]
     clips = [
         Clip("kills", f"other {i}", others[i // 4 % len(others)])
         if i % 4 == 3
-        else Clip("kills", f"man {i}", man, t0_s=round(0.005 * i, 3))
+        else Clip("kills", f"people {i}", men if i % 4 == 1 else man, t0_s=round(0.005 * i, 3))
         for i in range(count)
     ]
     write_manifest(clips, folder / "manifest.parquet")
@@ -376,7 +387,7 @@ def attack(folder: Path, kills: int, seed: int, clips: int, told: Path | None) -
         attacker = Attack(cluster, manifest, seed)
         reference = Trial(folder / "undisturbed")
         attacker.carry_out(reference, [])
-        undisturbed = tree(reference.out)
+        undisturbed = tree(reference.dataset)
         while shots:
             trial = Trial(folder / f"run-{len(trials):02}")
             trials.append(trial)

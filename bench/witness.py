@@ -1,4 +1,4 @@
-"""Which worker had which clip, told outside of the dataset: ``python -m bench.witness NOTES curate …``.
+"""Which worker had which clip, told outside of the dataset: ``python -m bench.witness NOTES build …``.
 
 The true ``faceloom`` command, but that its stages note in the folder ``NOTES`` every call when it begins and when it ends. A
 process that is killed leaves a call without an end. For benches and tests that count what is done again, or that have to know
@@ -57,9 +57,9 @@ def witnessed(notes: Path) -> tuple[type[FaceWork], type[FlowWork]]:
     """The product's stages, which note what they have in hand."""
 
     class WitnessedFaceWork(FaceWork):
-        def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
+        def _decisions(self, clip: Clip) -> Iterator[tuple[Decision, Draft | None]]:
             with noted(notes, "face", clip):
-                return super().decide(clip)
+                yield from super()._decisions(clip)
 
     class WitnessedFlowWork(FlowWork):
         def finish(self, decision: Decision, draft: Draft) -> tuple[Decision, dict[str, bytes] | None]:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.kills import Attack, Raylets, Shot, Trial, check, raylets
+from bench.kills import Attack, Raylets, Shot, Trial, check, made_manifest, raylets
 from bench.witness import calls, in_hand, noted
 from faceloom.curation.manifest.clips import Clip
 from tests.e2e.command import tree
@@ -23,13 +23,16 @@ def three_nodes() -> Iterator[Raylets]:
 
 @pytest.mark.slow
 def test_a_worker_two_nodes_and_the_driver_are_killed_and_the_bytes_are_those_of_an_undisturbed_run(
-    three_nodes: Raylets, manifest: Path, undisturbed: Path, tmp_path: Path
+    three_nodes: Raylets, tmp_path: Path
 ) -> None:
-    trial = Trial(tmp_path / "dataset")
+    manifest = made_manifest(tmp_path, 4)
+    undisturbed, trial = Trial(tmp_path / "undisturbed"), Trial(tmp_path / "killed")
     shots = [Shot(kind, 0.2) for kind in ("worker", "node, not replaced", "driver", "node, replaced")]
 
-    Attack(three_nodes, manifest, seed=0).carry_out(trial, shots)
-    check(trial, manifest, tree(undisturbed))
+    attack = Attack(three_nodes, manifest, seed=0)
+    attack.carry_out(undisturbed, [])
+    attack.carry_out(trial, shots)
+    check(trial, manifest, tree(undisturbed.dataset))
 
     assert shots == [], "the run ended before all were fired"
     assert trial.resumes == 1

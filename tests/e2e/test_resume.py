@@ -1,4 +1,4 @@
-"""A run that is killed and started again ends with the bytes of a run that was left alone."""
+"""A run that is killed and started again ends with the bytes of a run that was left alone: a build, and plain ``curate``."""
 
 import shutil
 from pathlib import Path
@@ -9,17 +9,21 @@ import pytest
 from faceloom import config
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from tests import fetched
 from tests.e2e.command import (
     BARE,
     Moment,
+    build_arguments,
     committed,
     curate,
     curate_arguments,
+    faceloom,
     kill_all,
     kill_at,
     runs_a_method,
@@ -29,6 +33,26 @@ from tests.e2e.command import (
 )
 
 pytestmark = pytest.mark.e2e
+
+LEDGER = "ledger/part-*.parquet"
+# The next block then begins only after a commit, so that there is always work left to kill.
+BLOCK_BY_BLOCK = ("--set", "run.held_mib=1")
+
+
+@pytest.fixture(scope="module")
+def people(footage: dict[str, Clip], tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A manifest that makes three blocks in a build: two men in two pieces, one man, and clips that give nothing."""
+    path = tmp_path_factory.mktemp("people") / "manifest.parquet"
+    men = Clip("test", "two_men.mp4", str(fetched.model("demo/two_men.mp4")))
+    write_manifest([men, *(footage[name] for name in ("talking_man.mp4", "too_short.mp4", "cut_short.mp4"))], path)
+    return path
+
+
+@pytest.fixture(scope="module")
+def built(people: Path) -> Path:
+    """The dataset of a build that was left alone, without flow and face tokens."""
+    faceloom(*build_arguments(people, people.with_name("built")), *BARE)
+    return people.with_name("built") / "dataset"
 
 
 def _computes_flow(_: Path, driver: psutil.Process) -> bool:
@@ -40,26 +64,35 @@ def _writes_a_shard(dataset: Path) -> bool:
     return any(dataset.glob("shards/.part-0000[01].base.tar.*"))
 
 
-@pytest.mark.parametrize(
-    "moments",
-    [
-        pytest.param([None], id="once"),
-        pytest.param([_computes_flow, None], id="again and again", marks=pytest.mark.slow),
-    ],
-)
-def test_killed_with_all_its_workers_and_resumed(
-    moments: list[Moment | None], manifest: Path, undisturbed: Path, tmp_path: Path
-) -> None:
+def _kill_and_resume(moments: list[Moment | None], command: tuple[str | Path, ...], dataset: Path) -> None:
     """In one dataset, so that each run goes on from what the last one left."""
-    out, ledger = tmp_path / "dataset", "ledger/part-*.parquet"
-    done = kill_at(moments, curate_arguments(manifest, out), out, ledger)
-    assert 0 < len(done) < 4
-    assert not DatasetRecord.load(out).complete
+    done = kill_at(moments, (*command, *BLOCK_BY_BLOCK), dataset, LEDGER)
+    record = DatasetRecord.load(dataset)
+    assert 0 < len(done) < record.manifest.blocks
+    assert not record.complete
 
-    curate(manifest, out)
+    faceloom(*command)
 
-    assert tree(out) == tree(undisturbed)
-    assert committed(out.glob(ledger)).items() >= done.items(), "a committed block was done again"
+    assert committed(dataset.glob(LEDGER)).items() >= done.items(), "a committed block was done again"
+
+
+def test_a_build_is_killed_with_all_its_workers_and_resumed(people: Path, built: Path, tmp_path: Path) -> None:
+    _kill_and_resume([None], (*build_arguments(people, tmp_path), *BARE), tmp_path / "dataset")
+    assert tree(tmp_path / "dataset") == tree(built)
+
+
+def test_curate_is_killed_with_all_its_workers_and_resumed(manifest: Path, bare: Path, tmp_path: Path) -> None:
+    out = tmp_path / "dataset"
+    _kill_and_resume([None], (*curate_arguments(manifest, out), *BARE), out)
+    assert tree(out) == tree(bare)
+
+
+@pytest.mark.slow
+def test_a_build_with_flow_is_killed_again_and_again(people: Path, tmp_path: Path) -> None:
+    alone, killed = tmp_path / "alone", tmp_path / "killed"
+    faceloom(*build_arguments(people, alone))
+    _kill_and_resume([_computes_flow, None], build_arguments(people, killed), killed / "dataset")
+    assert tree(killed / "dataset") == tree(alone / "dataset")
 
 
 @pytest.mark.slow
@@ -82,12 +115,12 @@ def test_a_driver_killed_alone_and_resumed_at_once(manifest: Path, undisturbed: 
     assert tree(out) == tree(undisturbed)
 
 
-def test_whatever_a_death_left_lying_about_is_replaced(manifest: Path, bare: Path, tmp_path: Path) -> None:
+def test_whatever_a_death_left_lying_about_is_replaced(people: Path, built: Path, tmp_path: Path) -> None:
     out = tmp_path / "dataset"
-    shutil.copytree(bare, out)
+    shutil.copytree(built, out)
     record = DatasetRecord.load(out)
     record.model_copy(update={"complete": False, "shards": ()}).save(out)
-    # Block 1 has a torn tar and an old index but no fragment, block 2 an index without its tar; blocks 0 and 3 are committed.
+    # Block 1 has a torn tar and an old index but no fragment, block 2 an index without its tar; block 0 is committed.
     for block in (1, 2):
         ledger_path(out, block).unlink()
     torn = tar_path(out, 1).read_bytes()
@@ -101,9 +134,9 @@ def test_whatever_a_death_left_lying_about_is_replaced(manifest: Path, bare: Pat
         (out / f"{name}.faceloom-tmp").write_bytes(b"half")
     assert index_path(out, 2).exists()
 
-    curate(manifest, out, *BARE)
+    faceloom(*build_arguments(people, tmp_path), *BARE)
 
-    assert tree(out) == tree(bare)
+    assert tree(out) == tree(built)
 
 
 def test_a_death_between_the_last_block_and_the_seal_only_seals(
@@ -116,6 +149,14 @@ def test_a_death_between_the_last_block_and_the_seal_only_seals(
     curate(manifest, out)
 
     assert tree(out) == tree(undisturbed)
+
+
+def test_the_build_that_was_left_alone_has_pieces_lanes_and_every_outcome(built: Path) -> None:
+    rows = read_ledger(built).to_pylist()
+    men = [row for row in rows if row["source_key"] == "two_men.mp4"]
+    assert sum(row["of_clip"] is None for row in men) == 2
+    assert {row["lane"] for row in men if row["outcome"] == "kept"} == {0, 1}
+    assert [row["outcome"] for row in rows[len(men) :]] == ["kept", "rejected", "failed"]
 
 
 def test_the_undisturbed_run_decides_every_clip(undisturbed: Path) -> None:
