@@ -2,11 +2,13 @@
 
 A label says what the filters must do, from how the composite was made and not from what they measure. Sizes of a second face
 are judged by the limits of ``CharacterConfig``, with a tenth to either side where nothing is asked for.
+
+With ``character.each``, as in a build, a second person is no fault: either may become a sample, but no sample may show both.
 """
 
 import itertools
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -40,6 +42,8 @@ class Composite:
 # Rules that may also speak where a face cannot be seen, or a stretch is too short.
 _UNSEEN = ("no_face", "face_lost", "no_window")
 _CROWD = ("second_face", "second_face_in_shot")
+_APART = ("other_face", "upscale", "padding")
+"""Rules that speak where no crop shows one person without the other."""
 _BROKEN = ("shot_too_short", "no_window")
 
 
@@ -49,9 +53,9 @@ def composites(people: Sequence[Person], characters: CharacterConfig) -> list[Co
     return [
         *_clean(people),
         *_second_faces(cast, characters),
-        *_passers_by(cast),
-        *_crowds(cast),
-        *_mirrors(cast),
+        *_passers_by(cast, characters.each),
+        *_crowds(cast, characters.each),
+        *_mirrors(cast, characters.each),
         *_posters(cast),
         *_cuts(cast),
         *_dissolves(cast),
@@ -59,8 +63,8 @@ def composites(people: Sequence[Person], characters: CharacterConfig) -> list[Co
         *_blurs(cast),
         *_bars(cast),
         *_absences(cast),
-        *_hands(cast),
-        *_screens(cast),
+        *_hands(cast, characters.each),
+        *_screens(cast, characters.each),
     ]
 
 
@@ -106,6 +110,26 @@ def _clean(people: Sequence[Person]) -> Iterator[Composite]:
 # --- other people ----------------------------------------------------------------------------------------------------
 
 
+def _faces_of(cutout: Cutout, places: Sequence[tuple[int, int]], shown: np.ndarray) -> np.ndarray:
+    """Where the face of a pasted ``cutout`` is, ``[T, 4]``; NaN in the frames without it."""
+    faces = cutout.faces[np.arange(len(shown)) % len(cutout.faces)] + np.tile(places, 2)
+    return np.where(shown[:, None], faces, np.nan)
+
+
+def _one_at_a_time(label: Label, *people: np.ndarray) -> Label:
+    """For ``character.each``, in place of a ``label`` that keeps others out of all samples. ``people`` are their faces."""
+    if label.expected == "kept":
+        return label
+    expected: Expected = "split" if label.expected == "split" else "either"
+    tolerated = label.expected == "either" and not label.marks
+    return Label(expected, _APART, second=label.second, people=() if tolerated else people)
+
+
+def _boxes(person: Person, length: int = LENGTH) -> np.ndarray:
+    """The face in the frames of ``person.lasting(length)``, without copying these."""
+    return replace(person, frames=person.frames[:, :1, :1]).lasting(length).boxes
+
+
 def _second_faces(cast: _Cast, characters: CharacterConfig) -> Iterator[Composite]:
     for height, count in itertools.product((0.04, 0.10, 0.14, 0.20, 0.40), (1, 3, 6, 12, 24, 48)):
         for i, main, guest in cast.pairs(again=True):
@@ -117,11 +141,15 @@ def _second_faces(cast: _Cast, characters: CharacterConfig) -> Iterator[Composit
             dx, place = next(((dx, place) for dx, place in tries if place is not None), (0, None))
             if place is None:
                 continue
+            label = _second_face_label(shown, _weight(main, cutout, characters))
+            if characters.each:
+                own = _boxes(main) + np.array([dx, 0, dx, 0])
+                label = _one_at_a_time(label, own, _faces_of(cutout, [place] * LENGTH, shown))
             yield Composite(
                 f"second_face/h{height:.2f}_{count}_frames_from_{start}_{main.name}_{guest.name}",
                 f"second face {height:.2f} H",
                 main.name,
-                _second_face_label(shown, _weight(main, cutout, characters)),
+                label,
                 lambda m=main, d=dx, c=cutout, p=place, s=shown: make.pasted(
                     make.shifted(m, d).lasting(LENGTH).frames, c, [p] * LENGTH, s
                 ),
@@ -151,7 +179,7 @@ def _second_face_label(shown: np.ndarray, weight: float) -> Label:
     return Label(expected, _CROWD, (Mark("second face", shown),), second=True)
 
 
-def _passers_by(cast: _Cast) -> Iterator[Composite]:
+def _passers_by(cast: _Cast, each: bool) -> Iterator[Composite]:
     for count, expected in ((2, "kept"), (6, "kept"), (24, "split")):
         for i, main, guest in cast.pairs(2):
             start = (30, 84)[i % 2]
@@ -159,47 +187,51 @@ def _passers_by(cast: _Cast) -> Iterator[Composite]:
             cutout = make.cut_out(guest, 0.2 * main.height)
             places = make.crossing(main.width, cutout, main.height - cutout.alpha.shape[0], shown)
             marks = (Mark("passer-by", shown),) if expected == "split" else ()
+            label = Label("split" if marks else "kept", _CROWD, marks, second=True)
             yield Composite(
                 f"passer_by/{count}_frames_{main.name}_{guest.name}",
                 "passer-by",
                 main.name,
-                Label("split" if marks else "kept", _CROWD, marks, second=True),
+                _one_at_a_time(label, _boxes(main, LONG), _faces_of(cutout, places, shown)) if each else label,
                 lambda m=main, c=cutout, p=places, s=shown: make.pasted(m.lasting(LONG).frames, c, p, s),
             )
 
 
-def _crowds(cast: _Cast) -> Iterator[Composite]:
+def _crowds(cast: _Cast, each: bool) -> Iterator[Composite]:
     everyone = Label("rejected", _CROWD, second=True)
     for _, main, guest in cast.pairs():
         yield Composite(
             f"two_shot/{main.name}_{guest.name}",
             "two-shot",
             main.name,
-            everyone,
+            Label("either", _APART, apart=_faces_beside(main, guest), second=True) if each else everyone,
             lambda m=main, g=guest: make.side_by_side(m.lasting(LENGTH), g.lasting(LENGTH)),
         )
     for _, main, guest in cast.pairs():
         cutouts = [make.cut_out(person, 0.2 * main.height) for person in (guest, guest.flipped(), main)]
+        places = [(round(x * main.width), round(y * main.height)) for x, y in ((0.03, 0.1), (0.75, 0.55), (0.4, 0.65))]
+        guests = [(cutout, [place] * LENGTH) for cutout, place in zip(cutouts, places, strict=True)]
 
-        def group(m: Person = main, crowd: Sequence[Cutout] = cutouts) -> np.ndarray:
+        def group(m: Person = main, crowd: Sequence[tuple[Cutout, list[tuple[int, int]]]] = guests) -> np.ndarray:
             frames = m.lasting(LENGTH).frames
-            for i, cutout in enumerate(crowd):
-                place = (round((0.03, 0.75, 0.4)[i] * m.width), round((0.1, 0.55, 0.65)[i] * m.height))
-                frames = make.pasted(frames, cutout, [place] * LENGTH, _always())
+            for cutout, at in crowd:
+                frames = make.pasted(frames, cutout, at, _always())
             return frames
 
-        yield Composite(f"group/{main.name}_{guest.name}", "group", main.name, everyone, group)
+        faces = (_boxes(main), *(_faces_of(cutout, at, _always()) for cutout, at in guests))
+        label = _one_at_a_time(everyone, *faces) if each else everyone
+        yield Composite(f"group/{main.name}_{guest.name}", "group", main.name, label, group)
 
 
-def _mirrors(cast: _Cast) -> Iterator[Composite]:
-    rules = ("mirror", *_CROWD, "inset")
+def _mirrors(cast: _Cast, each: bool) -> Iterator[Composite]:
+    rules = ("mirror", *(_APART if each else _CROWD), "inset")
     for _, main, _ in cast.pairs():
         yield Composite(
             f"mirror/beside_{main.name}",
             "mirror",
             main.name,
             # Which of the two is the image, nobody can tell.
-            Label("either", rules, apart=_faces_beside(main), second=True),
+            Label("either", rules, apart=_faces_beside(main, main), second=True),
             lambda m=main: make.side_by_side(m.lasting(LENGTH), m.flipped().lasting(LENGTH)),
         )
     for size, far in ((0.2, False), (0.3, False), (0.2, True)):
@@ -208,12 +240,14 @@ def _mirrors(cast: _Cast) -> Iterator[Composite]:
             yield from _picture("mirror", f"{size:.2f}", main, image, far, rules, still=False)
 
 
-def _faces_beside(main: Person) -> tuple[tuple[float, float, float, float], ...]:
-    """Where the faces are when ``main`` stands beside the mirror image."""
-    half, (w, _) = main.width // 4 * 2, main.face_wh
-    y0, y1 = (float(np.median(main.boxes[:, side])) for side in (1, 3))
-    centres = (half / 2, half * 3 / 2)
-    return tuple((x - float(w) / 2, y0, x + float(w) / 2, y1) for x in centres)
+def _faces_beside(left: Person, right: Person) -> tuple[tuple[float, float, float, float], ...]:
+    """Where the faces are when the two stand side by side."""
+    half, faces = left.width // 4 * 2, []
+    for x, person in ((half / 2, left), (half * 3 / 2, right)):
+        scale = left.height / person.height
+        w, y0, y1 = (scale * float(px) for px in (person.face_wh[0], *np.median(person.boxes[:, 1::2], axis=0)))
+        faces.append((x - w / 2, y0, x + w / 2, y1))
+    return tuple(faces)
 
 
 def _posters(cast: _Cast) -> Iterator[Composite]:
@@ -402,24 +436,27 @@ def _absences(cast: _Cast) -> Iterator[Composite]:
         )
 
 
-def _hands(cast: _Cast) -> Iterator[Composite]:
+def _hands(cast: _Cast, each: bool) -> Iterator[Composite]:
     rules = ("occluded", *_UNSEEN)
     for share, groups in ((0.1, 1), (0.3, 3)):
         shown = np.zeros(LENGTH, bool)
         for k in range(groups):
             at = round((k + 0.5) * LENGTH / groups)
             shown[at - 3 : at + 3] = True
+        label = Label("kept" if share < 0.2 else "rejected", rules)
+        if each and share >= 0.2:  # a build also tries shorter windows, and one of them is covered only once
+            label = Label("either", rules, (Mark("hand", shown, share=0.2),))
         for _, main, _ in cast.pairs():
             yield Composite(
                 f"hand/{share:.0%}_{main.name}",
                 f"hand before the mouth, {share:.0%}",
                 main.name,
-                Label("kept" if share < 0.2 else "rejected", rules),
+                label,
                 lambda m=main, s=shown: make.covered(m.lasting(LENGTH), s),
             )
 
 
-def _screens(cast: _Cast) -> Iterator[Composite]:
+def _screens(cast: _Cast, each: bool) -> Iterator[Composite]:
     for moving in (False, True):
         for i, main, _ in cast.pairs():
             height, width = round(main.height * 1.5 / 2) * 2, round(main.width * 1.5 / 2) * 2
@@ -439,10 +476,15 @@ def _screens(cast: _Cast) -> Iterator[Composite]:
                     behind = np.stack([np.roll(behind[0], 3 * t, axis=1) for t in range(LENGTH)])
                 return make.on_screen(m.lasting(LENGTH).frames, behind, *place, *edge)
 
+            label = Label("rejected", ("inset",))
+            if each:  # a panel is a picture of its own, so a crop may lie inside it
+                right, below = x + main.width, y + main.height
+                around = ((0, 0, x, height), (right, 0, width, height), (0, 0, width, y), (0, below, width, height))
+                label = Label("either", ("inset",), tuple(Mark("backdrop", _always(), box) for box in around))
             yield Composite(
                 f"screen/{'moving' if moving else 'still'}_{main.name}",
                 f"screen in screen, {'moving' if moving else 'still'}",
                 main.name,
-                Label("rejected", ("inset",)),
+                label,
                 screen,
             )

@@ -26,7 +26,8 @@ class Label:
     ``kept``: a sample. ``rejected``: none, by one of ``rules``, of which the first is meant for this. ``split``: a sample
     that touches no mark. ``either``: none by one of ``rules``, or a sample that touches no mark. No sample may reach over a
     seam, the first frame of another shot, nor show all of the boxes ``apart`` (x0, y0, x1, y1, px). ``second``: it is about a
-    second character.
+    second character. ``people`` has the face of each person, ``[T, 4]`` with NaN where it is absent; no frame of a sample may
+    show two of them.
     """
 
     expected: Expected
@@ -35,6 +36,7 @@ class Label:
     seams: tuple[int, ...] = ()
     apart: tuple[tuple[float, float, float, float], ...] = ()
     second: bool = False
+    people: tuple[np.ndarray, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -96,6 +98,8 @@ def touches(label: Label, sample: Sample) -> list[str]:
     found = [f"the seam at frame {seam}" for seam in label.seams if first < seam <= last]
     if label.apart and all(_overlap(sample.crop, box) for box in label.apart):
         found.append("what only one sample each may show")
+    if any(sum(_overlap(sample.crop, faces[t]) for faces in label.people) > 1 for t in sample.frames):
+        found.append("two people")
     for mark in label.marks:
         share = float(mark.frames[sample.frames].mean()) if _overlap(sample.crop, mark.box) else 0.0
         if share > mark.share:
@@ -108,4 +112,4 @@ def _overlap(crop: Sequence[float], box: Sequence[float] | None) -> bool:
         return True
     x, y, w, h = crop
     shared = min(x + w, box[2]) - max(x, box[0]), min(y + h, box[3]) - max(y, box[1])
-    return min(shared) > _EDGE_PX
+    return not np.isnan(box[0]) and bool(min(shared) > _EDGE_PX)

@@ -19,7 +19,7 @@ from bench.composites import ASPECT, Person, widened
 from bench.filter_cases import FPS, Composite, composites
 from bench.filter_labels import Result, Sample
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
@@ -151,7 +151,7 @@ def stage(settings: CurationConfig) -> FaceWork:
 
 @cache
 def _stage(settings: str) -> FaceWork:
-    return FaceWork(CurationConfig.model_validate_json(settings))
+    return FaceWork(with_measures(CurationConfig.model_validate_json(settings)))
 
 
 @cache

@@ -1,6 +1,9 @@
 """Whether the filters reject footage with a known fault, and keep the same footage without it.
 
-    python -m bench.filters [--videos DIR] [--config NAME] [--only WORD] [--json FILE] [--robustness] [--labels FILE]
+    python -m bench.filters [--videos DIR] [--curate] [--config NAME] [--only WORD] [--json FILE] [--robustness]
+                            [--labels FILE]
+
+Clips are decided by the recipe of ``faceloom build``, or with ``--curate`` by the defaults of ``faceloom curate``.
 
 Composites (the default). Each video in DIR must show one person alone. It contributes the 49 frames that curation keeps,
 played forwards and backwards at 480p, 16:9 and 12 fps. These people and the demo's talking man appear in about 200
@@ -15,7 +18,8 @@ never from a measurement:
 - either: rejected, or kept as for split. This is for sizes near a threshold and appearances too short to count.
 
 A second face is above tolerance if it has at least 15 % of the main face's area or 0.5 % of the frame's, in over 5 % of
-the frames: 4 frames of a 5 s composite. Exits 1 if such a composite is kept, or a clean clip is dropped.
+the frames: 4 frames of a 5 s composite. A build may keep each of the two people, but no sample may show both.
+``curate`` may keep no frame with the second. Exits 1 if that is broken, or a clean clip is dropped.
 
 The first table is by case. A *leak* is a sample that must not exist, *lost* is a missing one, and *other rule* is a
 correct rejection by a rule not meant for it. Precision is the share of rejected clips that may be rejected. Recall is the
@@ -51,9 +55,11 @@ from bench.filter_labels import Finding, Label, Result, judge
 from bench.filter_runs import Footage, look_at_composites, look_at_videos, people_of
 from bench.robustness import compare_variants
 from faceloom import config
+from faceloom.building._recipe import Recipe
+from faceloom.curation._vision.character import CharacterConfig
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.reviews import read_reviews
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.manifest.adapters.folder import entries
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
@@ -82,7 +88,8 @@ def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--videos", type=Path, metavar="DIR", help="folder of videos, each of one person alone")
-    parser.add_argument("--config", help="curation config for the videos and their composites (default: the defaults)")
+    parser.add_argument("--curate", action="store_true", help="start from the defaults of curate, not of build")
+    parser.add_argument("--config", help="config that changes them, for the videos and their composites")
     parser.add_argument("--only", default="", metavar="WORD", help="composites with WORD in their name, case or rules")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write every verdict and statistic there too")
     parser.add_argument("--robustness", action="store_true", help="compare copies of the videos instead")
@@ -92,16 +99,17 @@ def main() -> None:
     parser.add_argument("--cache", type=Path, default=cache, metavar="DIR", help="(default: %(default)s)")
     args = parser.parse_args()
     try:
-        bring_to_node(face_weights(CurationConfig()))  # a pool whose processes cannot start waits for ever
-        videos = [] if args.labels else list_videos(args.videos, config.load(CurationConfig, args.config))
+        settings = settings_of(args.config, curate=args.curate)
+        bring_to_node(face_weights(settings))  # a pool whose processes cannot start waits for ever
+        videos = [] if args.labels else list_videos(args.videos, settings)
         if args.robustness:
             passed, copies = compare_variants(videos, args.cache, args.processes, console)
             tree: object = {n: {v: r.as_json() for v, r in results.items()} for n, results in copies.items()}
         else:
             judged = (
-                look_at_reviews(args.labels, args.videos or Path(), args.cache, args.processes)
+                look_at_reviews(args.labels, args.videos or Path(), settings, args.cache, args.processes)
                 if args.labels
-                else look(videos, args.cache, args.processes, args.only)
+                else look(videos, args.cache, args.processes, args.only, curate=args.curate)
             )
             passed = report(judged)
             tree = [as_json(each) for each in judged]
@@ -112,6 +120,13 @@ def main() -> None:
     sys.exit(0 if passed else 1)
 
 
+def settings_of(source: str | None, *, curate: bool) -> CurationConfig:
+    """The config ``source`` on top of the defaults of ``curate``, or else of the recipe with all of its windows."""
+    if curate:
+        return with_measures(config.load(CurationConfig, source))
+    return Recipe(config=source, overrides=[f"window.most={Recipe().settings().window.most}"]).settings()
+
+
 def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:
     """The videos below ``root``, to be curated with ``settings``."""
     if root is None:
@@ -120,31 +135,32 @@ def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:
     return [Footage(Path(clip.path).stem, clip.path, settings) for clip in clips]
 
 
-def look(videos: Sequence[Footage], cache: Path, processes: int, only: str) -> list[Judged]:
+def look(videos: Sequence[Footage], cache: Path, processes: int, only: str, *, curate: bool) -> list[Judged]:
     """Everything that has ``only`` in its name, its case or its rules, judged."""
-    demo = config.load(CurationConfig, "demo")
+    demo = settings_of("demo", curate=curate)
     shown = [
         (Footage(Path(clip.path).stem, clip.path, demo), planned)
         for clip, planned in zip(write_clips(cache / "demo").values(), CLIPS, strict=True)
         if planned.outcome != "failed"
     ]
     footage = [*videos, *(each for each, _ in shown)]
-    # The people are those that the defaults choose, so that every configuration meets the same composites.
+    # The people are those that curate's defaults choose, so that every configuration meets the same composites.
     usual = [replace(each, settings=CurationConfig()) for each in videos]
-    _, keys = look_at_videos([*usual, *footage[len(videos) :]], cache, processes)
+    man = replace(shown[0][0], settings=settings_of("demo", curate=True))  # the demo's other clips show nobody else
+    _, cast = look_at_videos([*usual, man], cache, processes)
     results, _ = look_at_videos(footage, cache, processes)
     judged = [_judged(each.name, "footage", Label("kept"), results[each.name]) for each in videos]
     for each, planned in shown:
         label = Label("kept" if planned.outcome == "kept" else "rejected", (planned.because,))
+        if demo.character.each and planned.because == "second_face":
+            label = Label("kept")
         judged.append(_judged(each.name, "demo", label, results[each.name]))
-    # Of the demo's clips that are kept all show one man.
-    cast = {name: key for name, key in keys.items() if name in {v.name for v in videos} or name == shown[0][0].name}
     people = people_of(cache, cast)
     if not people:
         raise UserError("nobody to make composites of: no video was kept; name another folder with --videos")
     chosen = [
         c
-        for c in composites(people, CurationConfig().character)
+        for c in composites(people, CharacterConfig(each=demo.character.each))
         if not only or any(only in word for word in (c.name, c.case, *c.label.rules))
     ]
     console.print(f"{len(people)} people, {len(chosen)} composites")
@@ -153,7 +169,7 @@ def look(videos: Sequence[Footage], cache: Path, processes: int, only: str) -> l
     return judged + [_judged(c.name, c.case, c.label, found[c.name]) for c in chosen]
 
 
-def look_at_reviews(labels: Path, root: Path, cache: Path, processes: int) -> list[Judged]:
+def look_at_reviews(labels: Path, root: Path, settings: CurationConfig, cache: Path, processes: int) -> list[Judged]:
     """The reviewed clips of ``labels``, judged. Their sources are paths below ``root``."""
     clips = {
         source_text(review.source, review.start_s or 0.0, review.end_s): (review, root / review.source)
@@ -163,7 +179,7 @@ def look_at_reviews(labels: Path, root: Path, cache: Path, processes: int) -> li
     if gone:
         raise UserError(f"{gone[0]} does not exist; name the folder that the sources of {labels} are in with --videos")
     footage = [
-        Footage(name, str(path), CurationConfig(), review.start_s or 0.0, review.end_s)
+        Footage(name, str(path), settings, review.start_s or 0.0, review.end_s)
         for name, (review, path) in clips.items()
     ]
     results, _ = look_at_videos(footage, cache, processes)

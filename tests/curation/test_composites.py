@@ -3,7 +3,7 @@
 ``bench/filters.py`` asks the same of all cases, with more people.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import cv2
@@ -16,7 +16,8 @@ from bench.filter_cases import FPS, LENGTH, composites
 from bench.filter_labels import Label, Mark, Result, Sample, judge
 from bench.filter_runs import decide
 from faceloom import config
-from faceloom._compat.steps.examine import FaceTools
+from faceloom.building._recipe import Recipe
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
@@ -25,6 +26,7 @@ from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.geometry import read_geometry
 
 SETTINGS = config.load(CurationConfig, "demo")
+RECIPE = Recipe(config="demo", overrides=["window.most=100"]).settings()
 # Compression that shows in a still picture of 256 px shows in one of 480 lines no more, once that is shrunk to be compared.
 VIDEO = SampleVideoConfig(crf=4, preset="veryfast")
 
@@ -116,6 +118,10 @@ def marked(start: int, stop: int) -> np.ndarray:
     return (np.arange(LENGTH) >= start) & (np.arange(LENGTH) < stop)
 
 
+def face_at(x: int, start: int, stop: int) -> np.ndarray:
+    return np.where(marked(start, stop)[:, None], [x, 0, x + 9, 9], np.nan)
+
+
 @pytest.mark.parametrize(
     ("label", "result", "finding"),
     [
@@ -132,6 +138,9 @@ def marked(start: int, stop: int) -> np.ndarray:
         (Label("split", marks=(Mark("", marked(0, 60), (717, 0, 800, 99)),)), kept(Sample(FRAMES, WHOLE)), "leak"),
         (Label("either", apart=((0, 0, 9, 9), (700, 0, 709, 9))), kept(Sample(FRAMES, WHOLE)), "leak"),
         (Label("either", apart=((0, 0, 9, 9), (720, 0, 729, 9))), kept(Sample(FRAMES, WHOLE)), "right"),
+        (Label("either", people=(face_at(0, 0, 60), face_at(700, 0, 11))), kept(Sample(FRAMES, WHOLE)), "leak"),
+        (Label("either", people=(face_at(0, 0, 60), face_at(700, 0, 10))), kept(Sample(FRAMES, WHOLE)), "right"),
+        (Label("either", people=(face_at(0, 0, 60), face_at(720, 0, 60))), kept(Sample(FRAMES, WHOLE)), "right"),
         (Label("split", seams=(10,)), kept(Sample(FRAMES, WHOLE)), "right"),
         (Label("split", seams=(58,)), kept(Sample(FRAMES, WHOLE)), "leak"),
         (Label("split", seams=(59,)), kept(Sample(FRAMES, WHOLE)), "right"),
@@ -187,13 +196,33 @@ def stage(finder: FaceFinder, task_file: Path) -> FaceWork:
         return FaceWork(SETTINGS)
 
 
-@pytest.mark.parametrize("chosen", CHOSEN)
-def test_what_becomes_of_a_composite_is_what_its_label_asks_for(
-    chosen: str, talking_man: Person, stage: FaceWork, tmp_path: Path
-) -> None:
-    composite = next(c for c in composites([talking_man], SETTINGS.character) if c.name.startswith(chosen))
-    path = tmp_path / "composite.mp4"
+@pytest.fixture(scope="module")
+def build_stage() -> Iterator[FaceWork]:
+    work = FaceWork(RECIPE)
+    yield work
+    work._tools.finder.close()
+
+
+def judged(chosen: str, man: Person, stage: FaceWork, folder: Path) -> Result:
+    """What ``stage`` makes of a composite. Fails unless that is what its label asks for."""
+    composite = next(c for c in composites([man], stage._config.character) if c.name.startswith(chosen))
+    path = folder / "composite.mp4"
     path.write_bytes(encode_sample(composite.build(), FPS, None, VIDEO))
     result, _ = decide(stage, Clip("composites", composite.name, str(path)))
     finding, why = judge(composite.label, result)
     assert finding == "right", f"{composite.name}: {finding}, {why}"
+    return result
+
+
+@pytest.mark.parametrize("chosen", CHOSEN)
+def test_what_curate_makes_of_a_composite_is_what_its_label_asks_for(
+    chosen: str, talking_man: Person, stage: FaceWork, tmp_path: Path
+) -> None:
+    assert judged(chosen, talking_man, stage, tmp_path).outcome != "failed"
+
+
+@pytest.mark.parametrize(("chosen", "samples"), [("two_shot/man", 2), ("freeze/60%", 0), ("blur/strong", 0)])
+def test_a_build_keeps_each_of_two_people_and_no_faulty_picture(
+    chosen: str, samples: int, talking_man: Person, build_stage: FaceWork, tmp_path: Path
+) -> None:
+    assert len(judged(chosen, talking_man, build_stage, tmp_path).samples) == samples
