@@ -134,8 +134,14 @@ class Footage:
             "shots": None if one_shot else config.shots.model_dump(mode="json"),
             "panel": panel,
         }
+        computed = self.store.computed
         with self._clock.step("landmarks"):
-            return self.store.get(TRACKS, inputs, follow)
+            seen = self.store.get(TRACKS, inputs, follow)
+        if (
+            self.store.reused and self.store.computed == computed
+        ):  # measures of new windows then share one decoding pass
+            self.reader._expect(set(sampling.indices.tolist()))
+        return seen
 
     @property
     def _size(self) -> tuple[int, int]:

@@ -10,6 +10,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation._analyse.census import Census, census_statistics, clear_of_others, whole_census
+from faceloom.curation._analyse.followed import FollowedClip, track_statistics
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.onlookers import onlookers
@@ -20,7 +21,6 @@ from faceloom.curation._analyse.store import NotAnalysed
 from faceloom.curation._analyse.track import track_of
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.neighbours import corners
-from faceloom.curation._select.candidates import FollowedClip, track_statistics
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation.config import CurationConfig

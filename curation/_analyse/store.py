@@ -95,6 +95,11 @@ class Store:
         self._noted.setdefault(table.name, {})[key] = row
         return result
 
+    def peek(self, table: Table[T], inputs: object) -> T | None:
+        """The earlier build's result for ``inputs``, if it has one. It is not noted."""
+        at = self._places.get((table.name, self._key(table, inputs)))
+        return None if at is None else table.decode(_cells(self._earlier[table.name].slice(at, 1)))
+
     def earlier(self, table: Table[T]) -> list[T]:
         """All results of one kind that the earlier build has stored, whatever their inputs were."""
         if table.name not in self._decoded:

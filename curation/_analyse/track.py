@@ -177,8 +177,8 @@ def sight(
         seen = points[piece]
         if panel is not None:
             seen = ((seen * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
-        fitted = metric_landmarks(seen, w, h, canonical)
-        pose[piece], rigid[piece] = fitted.pose, fitted.points[:, canonical.basis]
+        fitted = metric_landmarks(seen, w, h, canonical, only=canonical.basis)
+        pose[piece], rigid[piece] = fitted
     found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, found, width, height)
     mixed = dissolves.frames() if not one_shot else np.zeros(count, bool)

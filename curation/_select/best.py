@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
+from faceloom.curation._analyse.followed import track_statistics
 from faceloom.curation._analyse.lanes import Lane, ShotAnalysis
 from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import (
@@ -11,7 +12,6 @@ from faceloom.curation._select.candidates import (
     candidates,
     candidates_between_extremes,
     passing_windows,
-    track_statistics,
 )
 from faceloom.curation._select.judging import Judge
 from faceloom.curation._select.pauses import in_pauses

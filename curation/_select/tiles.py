@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from faceloom.curation._analyse.lanes import too_short
 from faceloom.curation._select.candidates import Candidate, Span, _alone, _candidate
 from faceloom.curation._select.judging import Judge
 from faceloom.curation._select.pauses import words_cut
@@ -39,12 +40,6 @@ class Tiling:
     windows: list[Candidate] = field(default_factory=list)
 
 
-def too_short(rule: str, statistic: str, frames: int, fps: float, least: int) -> Loss:
-    """The loss of a run of ``frames``, where a window needs ``least``."""
-    seconds = max(0, frames - 1) / fps
-    return Loss(Rejected(rule, seconds, (least - 1) / fps), {statistic: seconds})
-
-
 def tile(judge: Judge, brief: bool = False) -> Tiling:
     """Take the earliest window that passes, again and again, which gives as many as fit. Shorter ones then fill the gaps.
 
@@ -52,15 +47,15 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     """
     clip, config = judge.clip, judge.config
     found, fps, least = clip.track.record.found, clip.sampling.fps, config.window.min_frames
-    lost = too_short("face_lost", "track_run_s", 0, fps, least)
-    second = too_short("second_face_in_shot", "single_run_s", 0, fps, least)
+    lost = Loss(*too_short("face_lost", "track_run_s", 0, fps, least))
+    second = Loss(*too_short("second_face_in_shot", "single_run_s", 0, fps, least))
     tiling = Tiling([lost if clear else second for clear in clip.clear])
     for shot in clip.shots(config.character.max_gap):
         start, stop = shot
         if stop - start < least:
             ends_at_cut = any(at < len(found) and clip.track.starts[at] for at in shot)
             cause = ("shot_too_short", "shot_run_s") if ends_at_cut else ("face_lost", "track_run_s")
-            tiling.losses[start:stop] = [too_short(*cause, stop - start, fps, least)] * (stop - start)
+            tiling.losses[start:stop] = [Loss(*too_short(*cause, stop - start, fps, least))] * (stop - start)
             continue
         tiling.losses[start:stop] = [None] * (stop - start)
         full = list(_fill(judge, shot, shot, config.window.frames, tiling, brief))
@@ -104,7 +99,7 @@ def _cheaply(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | L
     if not followed(clip.track.record.found[slice(*span)], config.character):
         return Loss(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
     if not _alone(clip, span, config):
-        return too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+        return Loss(*too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames))
     trial = Trial(clip, shot, span, config)
     if brief and (broken := trial.broken(judge.statistics)):
         return Loss(broken, {})

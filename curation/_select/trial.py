@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from math import isnan
-from typing import TYPE_CHECKING
 
 import numpy as np
 
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside_share
 from faceloom.curation._framing.export_crop import Subject, choose_frame, face_in
 from faceloom.curation._framing.neighbours import covered, crop_apart, sample_crop
-from faceloom.curation._select.per_frame import Span
 from faceloom.curation._vision.motion import MOTION_STATISTICS, statistics_of_motion
 from faceloom.curation._vision.silhouettes import between
 from faceloom.curation.config import CurationConfig
@@ -19,9 +19,6 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
 from faceloom.landmarks.landmarker import Box, Region
-
-if TYPE_CHECKING:
-    from faceloom.curation._select.candidates import FollowedClip
 
 _GROUPS = {
     **dict.fromkeys(MOTION_STATISTICS, "_motion"),
@@ -41,7 +38,7 @@ class Trial:
     ``crop`` is its crop, and ``others`` are the heads of the neighbours that the crop had to leave out.
     """
 
-    def __init__(self, clip: "FollowedClip", shot: Span, window: Span, config: CurationConfig) -> None:
+    def __init__(self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> None:
         self._clip, self._shot, self.window, self._config = clip, shot, window, config
         self._part = part = slice(*window)
         span_s = float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])
@@ -149,7 +146,7 @@ class _OnDemand(Mapping[str, float]):
 
 
 def _crop(
-    clip: "FollowedClip", subject: Subject, span_s: tuple[float, float], config: CurationConfig
+    clip: FollowedClip, subject: Subject, span_s: tuple[float, float], config: CurationConfig
 ) -> tuple[CropWindow, dict[str, float], list[Box]]:
     """The crop of a window and, if the neighbours are known, the statistics that follow and their heads."""
     least = config.character.min_face_window_share

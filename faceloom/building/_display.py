@@ -39,6 +39,10 @@ def yield_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
     share = f" ({100 * result.seconds_out / total_s:.0f} %)" if total_s else ""
     out, people = amount(result.seconds_out, total_s), amount(result.person_seconds_out, total_s)
     each = "" if people == out else f", {people} with each person counted"
+    if not result.samples and result.reasons:
+        main = result.reasons[0]
+        share_lost = f", in {100 * main.seconds / total_s:.0f} % of the footage" if total_s else ""
+        yield f"no samples: {label(main.outcome, main.name, config)} ({main.name}){share_lost}"
     yield f"in:   {amount(total_s, total_s)} in {_count(result.videos, 'video')}"
     yield f"out:  {about}{out}{share} in {_count(result.samples, 'sample')}{each}: {result.dataset}"
     # A file that cannot be opened has no duration, but must not go unmentioned.

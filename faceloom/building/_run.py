@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.text import Text
 
+from faceloom.building._advice import advice_lines
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, memory_note
@@ -26,6 +27,7 @@ from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports import plan as exports
+from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import read_outcomes
 from faceloom.curation.exports.run import ExportRunner
@@ -138,6 +140,8 @@ class Build:
                 (None, self._export_notes()) if request.target is None else self._export(request.target)
             )
             result = result_of(request, exported)
+            with self._console.status("trying other settings"):
+                advice = list(advice_lines(request, self._config, result))
             following = next_command(result, request.target, self._config)
             marked = samples_with_other_voice(request.dataset) if request.target is None else None
         voices = (
@@ -145,7 +149,7 @@ class Build:
         )
         if beyond_limit:
             following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
-        self._say(["", *yield_lines(result, self._config), *voices, *of_export, f"next: {following}"])
+        self._say(["", *yield_lines(result, self._config), *voices, *of_export, *advice, f"next: {following}"])
         return result
 
     @contextmanager
@@ -156,6 +160,8 @@ class Build:
             manifest = transfers.scratch.file(".parquet")
             try:
                 self._say(list_footage(footage, manifest, self._request.columns))
+                if self._earlier is not None:
+                    self._earlier.refuse_renamed(manifest)
                 yield manifest
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), str(footage))) from None
@@ -171,8 +177,17 @@ class Build:
         self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
     ) -> CurationPlan:
         request = self._request
+        inherited = self._earlier and self._earlier.taken_down()  # a plan or a sample gets no receipts
         with self._console.status("reading the lengths of the clips"):
-            plan = _prepare(config, manifest, request.dataset, request.limit, earlier=earlier, most_read=most_read)
+            plan = _prepare(
+                config,
+                manifest,
+                request.dataset,
+                request.limit,
+                earlier=earlier,
+                most_read=most_read,
+                inherited=inherited,
+            )
         return replace(plan, manifest=replace(plan.manifest, path=request.footage))
 
     def _fitted(self, manifest: Path, earlier: CurationPlan | None) -> tuple[CurationPlan, PoolSizes]:
@@ -245,9 +260,20 @@ class Build:
             resources = connect(request.address)
             log = logs.default_file(plan.out, "export")
             with logs.log_file(log, command="export"), progress_display(self._console, "exporting") as report:
-                ExportRunner(plan, report).run(resources)
+                runner = ExportRunner(plan, report, self._checksums())
+                runner.run(resources)
+            if request.reuse is not None:
+                self._say([f"took over {counted(runner._copied, 'exported clip')} from {request.reuse}"])
         exported = sum(table["outcome"].to_pylist().count("exported") for table in read_outcomes(plan.out, plan.parts))
         return exported, list(outcome_lines(plan, read_outcomes(plan.out, plan.parts)))
+
+    def _checksums(self) -> Checksums | None:
+        """None if this build neither stores an analysis nor reuses one."""
+        if self._earlier is None:
+            return Checksums.of(self._request.dataset) if self._config.run.store_analysis else None
+        from faceloom.building._takedown import Beside
+
+        return Checksums.of(self._request.dataset, self._earlier.dataset, Beside.of(self._earlier.dataset).export)
 
     def _export_notes(self) -> list[str]:
         """A note if an earlier run has made an export, which this one leaves behind."""

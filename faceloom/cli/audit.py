@@ -10,7 +10,7 @@ from rich.text import Text
 from typer.core import TyperGroup
 
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, ConfigSource, DatasetFolder, NewDataset, Overrides
+from faceloom.cli.options import AsJson, ConfigSource, DatasetFolder, Frames, Framing, NewDataset, Overrides, Size
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import local_path, location
@@ -149,39 +149,70 @@ def what_if(
     source: ConfigSource = None,
     overrides: Overrides = None,
     limit: Annotated[
-        int, typer.Option(min=0, metavar="N", help="How many of the clips whose outcome changes are listed.")
+        int, typer.Option(min=0, metavar="N", help="How many of the samples or clips that change are listed.")
     ] = 20,
     out: Annotated[
         Path | None,
         typer.Option("--out", metavar="FILE", parser=local_path, help="CSV file for all clips whose outcome changes."),
     ] = None,
     as_json: AsJson = False,
+    target: Annotated[
+        str | None, typer.Option("--for", metavar="TRAINER[:MODEL]", help="Select clips for this trainer instead.")
+    ] = None,
+    frames: Frames = None,
+    size: Size = None,
+    framing: Framing = None,
+    samples: Annotated[
+        Path | None,
+        typer.Option(
+            "--samples", metavar="FILE", parser=local_path, help="CSV file for all samples, before and after."
+        ),
+    ] = None,
+    hours: Annotated[
+        float, typer.Option(min=0.01, metavar="H", help="Footage to select again. For more, the result is an estimate.")
+    ] = 2.0,
 ) -> None:
-    """Show what other thresholds would have kept, and list the clips whose outcome changes. Reads only the ledger.
+    """Show what other settings would give. Reads no video.
 
+    For a build, it selects the samples again from the stored analysis. Otherwise it applies the thresholds to the ledger.
     Starts from the dataset's own configuration, or from the one given with --config, and applies --set to it.
     """
     from faceloom.curation.audit._what_if_report import report
     from faceloom.curation.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.curation.audit.moves import _as_json
+    from faceloom.shards._format.analysis import analysed_parts
     from faceloom.shards.dataset import DatasetRecord
 
-    complete = DatasetRecord.load(dataset).complete
-    found = report(dataset, source, overrides or (), limit, out)
-    result, time, moved = found.result, found.time, sum(found.result.moves().values())
-    if not complete:
+    if not DatasetRecord.load(dataset).complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
+    reshaped, cut = any((target, frames, size, framing)), None
+    if reshaped and out is not None:
+        raise UserError("--out lists clips under other thresholds; with another trainer, length or crop, use --samples")
+    if reshaped or samples or analysed_parts(dataset):
+        from faceloom.building._recipe import Recipe
+        from faceloom.building._what_if import foresee
+
+        asked = Recipe(target, frames, size, framing, config=source, overrides=overrides or ())
+        cut = foresee(dataset, asked, hours, limit, samples)
+    found = None if reshaped else report(dataset, source, overrides or (), limit, out)
+    moved = sum(found.result.moves().values()) if found else 0
     if as_json:
-        listed = list(map(_as_json, found.first))
-        of_time = {"time": time.as_json()} if time else {}
-        print_json({"dataset": str(dataset), **what_if_as_json(result), "moved_clips": listed, **of_time})
-    else:
-        for part in what_if_tables(result):
+        answer: dict[str, Any] = {"dataset": str(dataset)}
+        if found:
+            answer |= {**what_if_as_json(found.result), "moved_clips": list(map(_as_json, found.first))}
+        if found and found.time:
+            answer["time"] = found.time.as_json() | (cut.report.time() if cut else {})
+        print_json(answer | ({"selection": cut.report.as_json() | {"command": cut.command}} if cut else {}))
+    elif cut:
+        for line in cut.lines():
+            text_console().print(line, highlight=False, soft_wrap=True)
+    elif found:
+        for part in what_if_tables(found.result):
             text_console().print(part, highlight=False)
-        for line in time.lines() if time else ():
+        for line in found.time.lines() if found.time else ():
             text_console().print(line, highlight=False, soft_wrap=True)
         if found.first:
-            text_console().print(moves_table(found.first, moved, result.config), highlight=False)
+            text_console().print(moves_table(found.first, moved, found.result.config), highlight=False)
     if out is not None:
         typer.echo(f"{out}: {counted(moved, 'clip')}", err=as_json)
 

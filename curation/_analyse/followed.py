@@ -1,0 +1,64 @@
+"""One followed face with all that is known around it: what the analysis hands to the selection."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.per_frame import PerFrame, Span
+from faceloom.curation._analyse.sampling import Sampling
+from faceloom.curation._analyse.track import Track
+from faceloom.curation._framing.neighbours import Neighbour
+from faceloom.curation._vision.silhouettes import Silhouettes
+from faceloom.curation._vision.spans import stretches
+from faceloom.curation.config import CurationConfig
+from faceloom.landmarks.geometry import CanonicalFace
+
+
+@dataclass(frozen=True)
+class FollowedClip:
+    """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
+
+    ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out,
+    and the ``silhouettes`` where they can.
+    """
+
+    clip_id: str
+    sampling: Sampling
+    census: Census
+    clear: np.ndarray
+    track: Track
+    canonical: CanonicalFace
+    neighbours: Sequence[Neighbour] | None = None
+    silhouettes: Silhouettes | None = None
+
+    @cached_property
+    def _per_frame(self) -> PerFrame:
+        return PerFrame(self.track, self.canonical, self.census.content)
+
+    def shots(self, max_gap: int) -> list[Span]:
+        """Stretches in which the face was followed, within one shot and without a second character."""
+        edges = np.concatenate([[False], np.diff(self.clear.astype(np.int8)) != 0])
+        return stretches(self.track.record.found & self.clear, self.track.starts | edges, max_gap)
+
+
+def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -> dict[str, float]:
+    """The statistics of the track. ``windows`` is the number of its candidate windows."""
+    track, gap = clip.track, config.character.max_gap
+    found = track.record.found
+
+    def longest_s(spans: list[Span]) -> float:
+        return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
+
+    return {
+        "cuts": float(track.cuts),
+        "dissolves": float(track.dissolves),
+        "leaps": float(track.leaps),
+        "found_share": float(found.mean()),
+        "track_run_s": longest_s(stretches(found, np.zeros(len(found), bool), gap)),
+        "shot_run_s": longest_s(stretches(found, track.starts, gap)),
+        "single_run_s": longest_s(clip.shots(gap)),
+        "windows": float(windows),
+    }

@@ -1,0 +1,140 @@
+"""Selects the windows of one block again, under other settings."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from faceloom.curation._analyse.lanes import NOT_ANALYSED
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.store import NotAnalysed, Store, results_in
+from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._reselect.outlook import Foreseen, Outlook
+from faceloom.curation._select.selection import Selection
+from faceloom.curation._time.spans import shares
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import analysis_fps
+from faceloom.curation.ledger import manifest_rows, read_fragments
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.schema import FRAMES
+from faceloom.weights.models import model_path
+
+_CLIP = [each.name for each in fields(Clip)]
+Span = tuple[float, float]
+Stretch = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Question:
+    """The settings ``config``. If they only loosen some ``rules``, clips that lost nothing to those stay as they are."""
+
+    config: CurationConfig
+    rules: frozenset[str] | None = None
+
+
+def reselect(
+    dataset: Path, part: int, analysed: bool, questions: Sequence[Question]
+) -> list[tuple[Outlook, list[Foreseen]]]:
+    """The answer to each question for block ``part``. Clips without an analysis keep their samples, and count as open.
+
+    Raises :class:`UserError` if the ledger cannot be read.
+    """
+    answers: list[tuple[Outlook, list[Foreseen]]] = [(Outlook(), []) for _ in questions]
+    block = None
+    try:
+        block = BlockAnalysis(dataset, part) if analysed else None
+    except AnalysisError as error:
+        for outlook, _ in answers:
+            outlook.damage.append(str(error))
+    (rows,) = read_fragments([ledger_path(dataset, part)], [*_CLIP, "clip_id", "of_clip", "stretches"])
+    for row in manifest_rows(rows).to_pylist():
+        if not (before := row.get("stretches")):
+            continue  # it has failed, and would again
+        clip, tables = Clip(**{name: row[name] for name in _CLIP}), block.of_clip(row["clip_id"]) if block else {}
+        for question, (outlook, samples) in zip(questions, answers, strict=True):
+            same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)
+            selection = None if same else _selected(clip, tables, question.config)
+            found = list(_samples(clip, before, selection))
+            outlook.add(_outlook(before, found, [] if same else _open(before, selection)))
+            samples += found
+    return answers
+
+
+def _selected(clip: Clip, tables: Tables, config: CurationConfig) -> Selection | None:
+    """None if the analysis does not even have the shots."""
+    stored = list(results_in(tables, PARTS))
+    parts = [part for _, part in stored]
+    if not parts or not all(_is_sampled_alike(part, config) for part in parts):
+        return None
+    store = Store(clip.clip_id, stored[0][0], tables, footage=False)
+    try:
+        return ClipPipeline(clip, _canonical(), config, StepClock(), store).decide_parts(parts)
+    except NotAnalysed:
+        return None
+
+
+def _is_sampled_alike(part: Part, config: CurationConfig) -> bool:
+    source_fps, sampling = part.statistics["source_fps"], part.sampling
+    fps = analysis_fps(sampling.duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
+    return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
+
+
+def _samples(clip: Clip, before: Sequence[Stretch], selection: Selection | None) -> Iterator[Foreseen]:
+    """Those of ``selection``, then those that it lacks. Without one, all stay."""
+    had = {(each["t0_s"], each["t1_s"], each["lane"]): each["sample"] for each in before if each["outcome"] == "kept"}
+    if selection is not None:
+        unseen = {each.clip.clip_id: tuple(sorted(each.unseen)) for each in selection.chosen}
+        kept = {each.sample: each for each in selection.stretches or () if each.sample is not None}
+        for name, measures in unseen.items():
+            where = kept[name].t0_s, kept[name].t1_s, kept[name].lane
+            yield Foreseen("same" if had.pop(where, None) else "new", name, clip.source_key, *where, measures)
+    for where, name in had.items():
+        yield Foreseen("same" if selection is None else "gone", name, clip.source_key, *where)
+
+
+def _open(before: Sequence[Stretch], selection: Selection | None) -> list[Span]:
+    """The times about which the analysis says too little."""
+    if selection is None or selection.lane is None:
+        return [(each["t0_s"], each["t1_s"]) for each in before]
+    zero_s = float(selection.lane.part.probed.pts_s[0])
+    untracked = [(each.t0_s, each.t1_s) for each in selection.stretches or () if each.rule == NOT_ANALYSED.rule]
+    return [*untracked, *((each.t0_s - zero_s, each.t1_s - zero_s) for each in selection.unseen)]
+
+
+def _outlook(before: Sequence[Stretch], samples: Sequence[Foreseen], unknown: Sequence[Span]) -> Outlook:
+    had, after = ([each for each in samples if each.fate != other] for other in ("new", "gone"))
+    kept = [(each.t0_s, each.t1_s) for each in after]
+    outlook = Outlook(
+        seconds=_seconds((each["t0_s"], each["t1_s"]) for each in before),
+        samples_before=len(had),
+        samples_after=len(after),
+        seconds_before=_seconds((each.t0_s, each.t1_s) for each in had),
+        seconds_after=_seconds(kept),
+        unsure=sum(bool(each.unseen) for each in after),
+        open_s=round(_seconds([*kept, *unknown]) - _seconds(kept), 3),
+    )
+    outlook.fates.update(each.fate for each in samples)
+    outlook.unseen.update(name for each in after for name in each.unseen)
+    return outlook
+
+
+def _seconds(spans: Iterable[Span]) -> float:
+    """The time that at least one of ``spans`` covers."""
+    t0_s, t1_s = np.array([*spans], np.float64).reshape(-1, 2).T
+    return (
+        float(shares(np.zeros(len(t0_s), np.int64), t0_s, t1_s, np.ones(len(t0_s), bool)).sum()) if len(t0_s) else 0.0
+    )
+
+
+@cache
+def _canonical() -> CanonicalFace:
+    return read_geometry(model_path("face_landmarker", "what-if"))

@@ -1,0 +1,99 @@
+"""Selects the windows of a dataset again: block by block, in parallel, and in a large one only in some blocks."""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pyarrow.compute as pc
+
+from faceloom.curation._reselect.block import Question, reselect
+from faceloom.curation._reselect.outlook import Foreseen, Outlook
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import committed, manifest_rows, read_fragments
+from faceloom.errors import UserError
+from faceloom.host import machine
+from faceloom.runtime.subprocesses import apart
+from faceloom.shards._format.analysis import analysed_parts
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.storage.location import location
+
+_WORTH_A_PROCESS_S = 600.0
+"""Seconds of footage that take about as long as starting a process."""
+Answers = list[tuple[Outlook, list[Foreseen]]]
+
+
+@dataclass(frozen=True)
+class Reselected:
+    """An outlook for each question, from ``blocks`` of the dataset's ``of_blocks``."""
+
+    outlooks: list[Outlook]
+    blocks: int
+    of_blocks: int
+
+    @property
+    def scale(self) -> float:
+        """What turns the figures into estimates for the whole dataset."""
+        return self.of_blocks / max(self.blocks, 1)
+
+
+def can_reselect(dataset: Path, was: CurationConfig) -> bool:
+    """Whether a dataset that was built with ``was`` has an analysis, and has tried every second."""
+    return (was.window.tile or was.character.each) and bool(analysed_parts(dataset))
+
+
+def reselect_dataset(
+    dataset: Path,
+    questions: Sequence[Question],
+    most_s: float = math.inf,
+    name: Callable[[Sequence[Foreseen]], object] = lambda _: None,
+) -> Reselected:
+    """Answer the ``questions`` from blocks with about ``most_s`` of footage, drawn at random if there is more.
+
+    ``name`` gets the samples of each block under the first question. Raises :class:`UserError` if the ledger cannot be read.
+    """
+    parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
+    drawn, seconds = _drawn(dataset, parts, most_s)
+    outlooks = [Outlook() for _ in questions]
+    for answers in _answers(dataset, drawn, questions, min(machine.cores(), int(seconds // _WORTH_A_PROCESS_S))):
+        name(answers[0][1])
+        for total, (outlook, _) in zip(outlooks, answers, strict=True):
+            total.add(outlook)
+    return Reselected(outlooks, len(drawn), len(parts))
+
+
+def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[list[int], float]:
+    """Some of ``parts``, the same every time, and their seconds of footage."""
+    drawn, seconds = [], 0.0
+    for part in np.random.default_rng(0).permutation(parts).tolist():
+        if seconds >= most_s:
+            break
+        (rows,) = read_fragments([ledger_path(dataset, part)], ["of_clip", "duration_s"])
+        seconds += pc.sum(manifest_rows(rows)["duration_s"]).as_py() or 0.0
+        drawn.append(part)
+    return sorted(drawn), seconds
+
+
+def _answers(dataset: Path, parts: Sequence[int], questions: Sequence[Question], workers: int) -> Iterator[Answers]:
+    analysed = set(analysed_parts(dataset))
+    blocks = [(part, part in analysed) for part in parts]
+    if workers < 2:
+        yield from (reselect(dataset, *block, questions) for block in blocks)
+        return
+    for part, answers in zip(
+        parts, apart(partial(_apart, str(dataset), questions), blocks, workers, math.inf), strict=True
+    ):
+        if not isinstance(answers, list):
+            raise UserError(
+                answers or f"a process died at {ledger_path(dataset, part)}; free some memory, and try again"
+            )
+        yield answers
+
+
+def _apart(dataset: str, questions: Sequence[Question], block: tuple[int, bool]) -> Answers | str:
+    try:
+        return reselect(location(dataset), *block, questions)
+    except UserError as error:
+        return str(error)

@@ -1,0 +1,115 @@
+"""The changes that would gain a finished build most footage, found by running its selection again."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from faceloom.building._changes import changed, recipe_of, second_cut, settings_of
+from faceloom.building._recipe import Recipe
+from faceloom.building._request import Request
+from faceloom.building._result import BuildResult
+from faceloom.curation._reselect.block import Question
+from faceloom.curation._reselect.dataset import can_reselect, reselect_dataset
+from faceloom.curation._stretches import LEFTOVER
+from faceloom.curation._time.words import amount
+from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.exports.targets import target_of
+from faceloom.curation.rules.expressions import Setting, read_setting
+from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.errors import UserError
+
+_TRIED, _SHOWN = 3, 2
+_MOST_S = 600.0
+"""The footage that is selected again. In a larger build, the gain is estimated from that."""
+_LEAST_SHARE = 0.01
+"""Of the footage: a smaller gain is not worth a build."""
+_STEP, _ANGLE_STEP = 1.5, 1.25
+_LIMITS = {
+    "motion.max_yaw_deg": ("yaw", "pose"),
+    "motion.max_pitch_deg": ("pitch", "pitch_median", "pose"),
+    "motion.max_roll_deg": ("roll", "pose"),
+    "motion.max_speed_deg_s": ("speed",),
+    "crop.max_upscale": ("upscale", "face_too_small_in_window", "other_face", "padding"),
+    "crop.max_pad_share": ("padding",),
+    "character.min_face_px": ("face_too_small",),
+    "quality.min_sharpness": ("blurred",),
+    "occlusion.max_occluded_share": ("occluded",),
+    "occlusion.max_hand_share": ("hand",),
+    "sound.min_speech_share": ("no_speech",),
+    "text.max_share": ("text",),
+}
+"""Limits that are a matter of taste, and the rules whose losses they reduce. Others keep out what is plainly wrong."""
+_OF_LENGTH = frozenset({LEFTOVER, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
+_SHORTER = 0.6
+
+
+@dataclass(frozen=True)
+class _Change:
+    words: str
+    recipe: Recipe
+    question: Question
+    rules: frozenset[str]
+
+
+def advice_lines(request: Request, config: CurationConfig, result: BuildResult) -> Iterator[str]:
+    """The best changes to the build of ``request``, whose settings are ``config``, each with its gain and its command."""
+    if not can_reselect(request.dataset, config) or (config.export.seconds and request.target is None):
+        return
+
+    def lost_s(change: _Change) -> float:
+        return sum(reason.seconds for reason in result.reasons if reason.name in change.rules)
+
+    least_s, recipe = _LEAST_SHARE * result.seconds_in, recipe_of(request.dataset, config)
+    recipe = replace(recipe, measures=request.measures or recipe.measures)
+    promising = [each for each in (*_looser(recipe, config), *_shorter(recipe, config)) if lost_s(each) > least_s]
+    if not (tried := sorted(promising, key=lost_s, reverse=True)[:_TRIED]):
+        return
+    found = reselect_dataset(request.dataset, [each.question for each in tried], _MOST_S)
+    if not found.outlooks[0].seconds:
+        return
+    scale = result.seconds_in / found.outlooks[0].seconds if found.blocks < found.of_blocks else 1.0
+    gains = [
+        (scale * each.gain_s, scale * each.open_s, change) for each, change in zip(found.outlooks, tried, strict=True)
+    ]
+    # Of what was never analysed, a part at best will pass.
+    best = sorted(gains, key=lambda each: -(each[0] + each[1] / 4))[:_SHOWN]
+    columns = [word for each in request.columns for word in ("--column", each)]
+    pairs = [] if request.pairs is None else ["--pairs", str(request.pairs)]
+    for gain_s, open_s, change in best:
+        sure = f"about {amount(gain_s, result.seconds_in)} more" if gain_s > least_s else None
+        unsure = f"up to {amount(open_s, result.seconds_in)} that was not analysed" if open_s > least_s else None
+        if sure or (unsure and gain_s >= 0):
+            yield f"try:  {change.words} gives {', and '.join(filter(None, [sure, unsure]))}:"
+            yield f"      {second_cut(request.footage, request.out, change.recipe, [*columns, *pairs])}"
+
+
+def _looser(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
+    """Each limit of :data:`_LIMITS` and of the user's measures, one step looser."""
+    rules = rules_under(config)
+    own = {
+        rule.threshold.path: (rule.name,)
+        for rule in rules[len(RULES) :]
+        if isinstance(rule.threshold, Setting) and not rule.name.startswith("speaker_")
+    }
+    for key, names in (_LIMITS | own).items():
+        if (value := read_setting(config, key)) is None or value <= 0:
+            continue
+        step = _ANGLE_STEP if key.endswith("_deg") else _STEP
+        at_most = next(rule.at_most for rule in rules if rule.name == names[0])
+        override = f"{key}={float(f'{value * step if at_most else value / step:.2g}'):g}"
+        with suppress(UserError):  # beyond what the setting takes
+            question = Question(reconfigured(config, None, [override]), frozenset(names))
+            yield _Change(override, changed(recipe, overrides=[override]), question, frozenset(names))
+
+
+def _shorter(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
+    """The longest clips of the same trainer that are much shorter, if that makes the windows shorter."""
+    if recipe.target is None or not config.export.seconds:
+        return
+    target = target_of(recipe.target, None)
+    for frames in range(round(_SHORTER * config.export.seconds * target.fps), 0, -1):
+        with suppress(UserError):  # not a length of this model
+            shorter = replace(recipe, frames=frames)
+            if (settings := settings_of(shorter, config)).window.frames < config.window.frames:
+                yield _Change(f"--frames {frames}", shorter, Question(settings), _OF_LENGTH)
+            return

@@ -1,0 +1,98 @@
+"""A build that differs from an existing one: its settings, and the command that makes it."""
+
+import json
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from faceloom.building._recipe import SPEAKER_RULES, Recipe
+from faceloom.building._takedown import Beside
+from faceloom.config import leaves, values
+from faceloom.curation.config import CurationConfig, _with_own, own_measures, reconfigured
+from faceloom.curation.exports._sizes import spelled
+from faceloom.curation.exports.plan import read_record
+from faceloom.curation.exports.targets import target_of
+from faceloom.curation.measure._loading.own import Own
+from faceloom.errors import UserError
+
+_OF_MACHINE = ("run.", "storage.", "flow.", "face.", "video.piece_frames")
+_HINT = "FILE.py:CLASS"
+_OF_USER = ("flow.model", "face.encoder")
+
+
+def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
+    """The options that give the settings ``was`` of a build, but for the hardware.
+
+    A user's own measure is only hinted at. Raises :class:`UserError` if the build is for a trainer, and has no export yet.
+    """
+    recipe = Recipe()
+    if was.export.seconds:
+        if (folder := Beside.of(dataset).export) is None:
+            raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
+        record = read_record(folder)
+        target = target_of(record.trainer, None)
+        usual = Recipe(record.trainer).settings()
+        limits = was.measures.get("speaker", {})
+        recipe = Recipe(
+            record.trainer,
+            None if record.frames == target.usual_frames else record.frames,
+            None if was.export.sizes == usual.export.sizes else spelled(was.export.sizes),
+            None if was.export.framing == usual.export.framing else was.export.framing,
+            other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
+        )
+    usual_values = leaves(values(recipe.settings()))
+    overrides = [
+        f"{key}={value if isinstance(value, str) else json.dumps(value)}"
+        for key, value in leaves(values(was)).items()
+        if value != usual_values.get(key) and (key in _OF_USER or not key.startswith(_OF_MACHINE))
+    ]
+    return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))
+
+
+def changed(
+    recipe: Recipe,
+    target: str | None = None,
+    frames: int | None = None,
+    size: str | None = None,
+    framing: str | None = None,
+    overrides: Sequence[str] = (),
+) -> Recipe:
+    """``recipe`` with what is given. Another ``target`` has its own usual length and size."""
+    if target not in (None, recipe.target):
+        recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False)
+    keys = {each.partition("=")[0].strip() for each in overrides}
+    earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
+    recipe = replace(
+        recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
+    )
+    return replace(recipe, overrides=[*earlier, *overrides])
+
+
+def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
+    """The settings of ``recipe``, with the user's own measures of ``was``, whose code is not needed."""
+    recipe.refuse_export_options()
+    foreign = _foreign(was)
+    names = [own.declaration.name for own in foreign]
+    theirs = [each for each in recipe.overrides if each.startswith(tuple(f"measures.{name}." for name in names))]
+    config = replace(
+        recipe, overrides=[each for each in recipe.overrides if each not in theirs], measures=()
+    ).settings()
+    settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
+    own = sorted([*own_measures(config), *foreign], key=lambda each: each.declaration.name)
+    return _with_own(config, settings, own)
+
+
+def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str] = ()) -> str:
+    """The command that builds ``footage`` by ``recipe``, with the analysis of ``build``."""
+    words = ["faceloom", "build", str(footage), "--out", "NEW", "--reuse", str(build)]
+    options = {"--for": recipe.target, "--frames": recipe.frames, "--size": recipe.size, "--framing": recipe.framing}
+    for option, value in (options | {"--config": recipe.config}).items():
+        words += [] if value is None else [option, str(value)]
+    words += ["--other-voices"] * recipe.other_voices
+    words += [word for each in recipe.measures for word in ("--measure", each if isinstance(each, str) else _HINT)]
+    return shlex.join([*words, *more, *(word for each in recipe.overrides for word in ("--set", each))])
+
+
+def _foreign(config: CurationConfig) -> list[Own]:
+    return [own for own in own_measures(config) if own.declaration.code]
