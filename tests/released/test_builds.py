@@ -39,20 +39,22 @@ def files(folder, pattern="*"):
     return {path.relative_to(folder): path.read_bytes() for path in found}
 
 
-def test_a_finished_build_is_intact_and_its_command_finds_nothing_to_do(run):
+def test_a_finished_build_is_intact_and_its_command_only_writes_the_audit_page_again(run):
+    page = FINISHED / "audit.html"
+    written = page.stat().st_mtime_ns
     before = files(DATASET) | files(FINISHED, "*.mp4")
 
     assert "every file is intact" in done(run("verify", DATASET))
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
 
     assert files(DATASET) | files(FINISHED, "*.mp4") == before
+    assert page.stat().st_mtime_ns > written
+    assert "third.mp4" in page.read_text()
 
 
-def test_it_is_audited(run):
-    done(run("audit", DATASET, "--out", "page.html"))
+def test_its_ledger_is_queried(run):
     query = "SELECT source_key, outcome, rule FROM ledger ORDER BY 1"
 
-    assert "too_short" in Path("page.html").read_text()
     assert done(run("audit", "sql", DATASET, query, "--csv")).replace('"', "").split()[1:] == [
         "first.mp4,kept,",
         "second.mp4,kept,",
