@@ -61,7 +61,7 @@ _BAD_FILES = {kind.__name__ for kind in VideoError.__subclasses__()}
 class _NoFlow(FlowWork):
     """What the face stage passed is done."""
 
-    def __init__(self, _config: CurationConfig) -> None: ...
+    def __init__(self, *_: object) -> None: ...
 
     def finish(self, decision: Decision, draft: Draft) -> tuple[Decision, dict[str, bytes] | None]:  # noqa: ARG002
         return Decision(decision.clip, Rejected("passed", 1.0, 1.0), decision.statistics), None

@@ -43,7 +43,7 @@ from faceloom.runtime.progress import Progress
 class _FaceWork(FaceWork):
     """Nine of ten clips are rejected."""
 
-    def __init__(self, config: CurationConfig, _all_statistics: bool = False) -> None:
+    def __init__(self, config: CurationConfig, *_: object) -> None:
         self._config = config
 
     def allowance_s(self, clip: Clip) -> float:  # noqa: ARG002
@@ -58,7 +58,7 @@ class _FaceWork(FaceWork):
 class _FlowWork(FlowWork):
     """What comes here has failed, for a sample of true size would measure the disk."""
 
-    def __init__(self, config: CurationConfig) -> None:
+    def __init__(self, config: CurationConfig, *_: object) -> None:
         self._config = config
 
     def finish(self, decision: Decision, draft: Draft) -> tuple[Decision, dict[str, bytes] | None]:  # noqa: ARG002

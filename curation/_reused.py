@@ -18,6 +18,10 @@ class Reuse:
     computed: int = 0
     changed: bool = False
     damage: str | None = None
+    video: bool = False
+    """Whether the sample of this decision has the video of an earlier one."""
+    cannot_load: str | None = None
+    """Why a flow worker could not load a network that it needed after all."""
 
 
 @dataclass
@@ -26,6 +30,9 @@ class ReuseTally:
 
     clips: Counter[str] = field(default_factory=Counter)
     damage: str | None = None
+    samples: int = 0
+    videos: int = 0
+    """How many of the ``samples`` were taken over."""
 
     def add(self, reuse: Reuse) -> None:
         """Count a clip."""
@@ -35,9 +42,16 @@ class ReuseTally:
         else:
             self.clips["damaged" if reuse.damage else "changed" if reuse.changed else "new"] += 1
 
+    def add_sample(self, reuse: Reuse) -> None:
+        """Count a sample."""
+        self.samples += 1
+        self.videos += reuse.video
+
     def lines(self, earlier: object) -> Iterator[str]:
         """The same in words, for the build ``earlier``."""
-        yield f"reused the analysis of {self.clips['known']} of {counted(self.clips.total(), 'clip')} from {earlier}"
+        clips = f"{self.clips['known']} of {counted(self.clips.total(), 'clip')}"
+        samples = f"{self.videos} of {counted(self.samples, 'sample')}"
+        yield f"reused the analysis of {clips} from {earlier}, and took over {samples}"
         causes = {
             "changed": "the source has changed",
             "new": "it has none with these settings",

@@ -53,13 +53,14 @@ _MOST_RETURNED = 16
 class Runner:
     """The engine's procedure: carries out a :class:`CurationPlan` on the Ray cluster that this process is connected to.
 
-    What an ``earlier`` build has analysed is not analysed again.
+    What an ``earlier`` build has analysed or cut is not made again.
     """
 
     def __init__(
         self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], earlier: Earlier | None = None
     ) -> None:
-        self._plan, self._earlier, self._reused = plan, earlier, ReuseTally()
+        self._plan, self._reused = plan, ReuseTally()
+        self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
         self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
@@ -107,7 +108,8 @@ class Runner:
             return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics, earlier)
 
         def flow_worker() -> Any:
-            return start_worker(FlowWorker, run.flow, settings, self._plan.record.fingerprints.get("face_tokens"))
+            encoder = self._plan.record.fingerprints.get("face_tokens")
+            return start_worker(FlowWorker, run.flow, settings, encoder, self._earlier is not None)
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
             if streams:
@@ -203,8 +205,13 @@ class Runner:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
         clip, failure = decision.clip, _failure(decision)
         self._watch.spent(decision.wall_s)
-        if decision._reuse is not None:
-            self._reused.add(decision._reuse)
+        if (reuse := decision._reuse) is not None:
+            if reuse.cannot_load:
+                raise UserError(f"flow workers cannot start: {reuse.cannot_load}")
+            if decision.of_clip is None:
+                self._reused.add(reuse)
+            if isinstance(decision.outcome, Kept):
+                self._reused.add_sample(reuse)
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:

@@ -8,28 +8,27 @@ frames.
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import cv2
 import ray
 
-from faceloom.curation._analyse.sampling import pixels_in_span
 from faceloom.curation._analyse.store import Store
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._cut.finish import FlowTools, finish
-from faceloom.curation._pipeline.clip import ClipPipeline, takes_every_second
+from faceloom.curation._cut.finish import CannotLoad, FlowTools, LateFlowTools, finish
+from faceloom.curation._pipeline.allowance import extra_s, refuse_long
+from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import LocalSource, _Sources
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import Reuse
 from faceloom.curation._select.candidates import Candidate
 from faceloom.curation._select.selection import Chosen, Selection
-from faceloom.curation._select.tiles import _MEASURED_STEP
 from faceloom.curation._worker_memory import face_pool
-from faceloom.curation.config import ClipPoolConfig, CurationConfig, own_measures
-from faceloom.curation.footage.video import _LONGEST_H, OversizedVideoError, Probe
+from faceloom.curation.config import ClipPoolConfig, CurationConfig
+from faceloom.curation.footage.video import Probe
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
@@ -37,7 +36,6 @@ from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
-from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.transfers import attempts
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
@@ -81,24 +79,11 @@ class FaceWork:
             path = source.path(clock)
             with clock.step("probe"):
                 probed = self._sources.probe(path)
-            pixels = pixels_in_span(probed, clip) + _skipped_pixels(probed, clip)
+            allowed_s = extra_s(clip, probed, self._config)
         except Exception:
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
         self._opened = source, probed, clock
-        per_gigapixel_s = self._config.run.face.deadline_s_per_gigapixel
-        people = 1
-        if takes_every_second(clip, self._config):  # each person is followed, and all their frames may become samples
-            people = int(self._config.character.max_people) if self._config.character.each and clip.box is None else 1
-            pixels += round(people * _span_s(clip, probed) * self._config.video.fps) * HEIGHT * WIDTH
-        measuring_s = people * self._measuring_s(clip, probed)
-        return clock.wall_s.get("fetch", 0.0) + pixels / 1e9 * per_gigapixel_s + measuring_s
-
-    def _measuring_s(self, clip: Clip, probed: Probe) -> float:
-        """What the added measures may take. If they reject every window, they see them all."""
-        config = self._config
-        stride = _MEASURED_STEP if takes_every_second(clip, config) else config.window.stride
-        windows = 1 + _span_s(clip, probed) * config.video.fps / stride
-        return windows * (2 if config.window.longer_s else 1) * sum(own.window_s for own in own_measures(config))
+        return clock.wall_s.get("fetch", 0.0) + allowed_s
 
     def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
         """The decision on ``clip``; if it has passed every rule so far, one for each window to keep, with its draft."""
@@ -124,7 +109,8 @@ class FaceWork:
         for decision, draft in self._decisions(clip):
             decisions.append(decision)
             yield draft
-        yield from self._to_store()
+        for analysis in self._to_store():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
+            yield analysis
         worn = resident_mib() > face_pool(self._config).recycle_mib
         yield [replace(decision, worn=worn) for decision in decisions]
 
@@ -139,9 +125,10 @@ class FaceWork:
             with clock.step("probe"):
                 probed = probed or self._sources.probe(path)
                 if config.video.piece_s:
-                    _refuse_long(clip, probed)
+                    refuse_long(clip, probed)
                 store, reuse = self._store_of(clip, probed)
-            pipeline = ClipPipeline(clip, self._tools, config, clock, store)
+            fields_of = self._earlier and partial(self._earlier.fields_of, clip.clip_id, config.storage)
+            pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of)
             selection = pipeline.decide(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
         except Exception as error:
@@ -150,19 +137,18 @@ class FaceWork:
             selection = replace(pipeline.selection, chosen=()) if pipeline else Selection()
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
-        if pipeline is not None and config.run.store_analysis:
-            self._analysis = pipeline.analysis()
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
         row = Decision(clip, Kept(), decoder=pipeline and pipeline.decoder, leap_marks=selection.leap_marks)
         first = replace(row, stretches=selection.stretches, _reuse=reuse)
         if outcome is not None:
             yield _decided(first, outcome, selection.statistics, selection.window, clock), None
-            return
-        assert pipeline is not None
-        for number, chosen in enumerate(selection.chosen):
-            own = replace(row, of_clip=clip.clip_id, window=number) if number else first
+        for number, chosen in enumerate(selection.chosen if outcome is None else ()):
+            assert pipeline is not None
+            own = replace(row, of_clip=clip.clip_id, window=number, _reuse=reuse and Reuse()) if number else first
             yield _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
+        if pipeline is not None and config.run.store_analysis:
+            self._analysis = pipeline.analysis()
 
     def _store_of(self, clip: Clip, probed: Probe) -> tuple[Store | None, Reuse | None]:
         """The clip's store, if its analysis is kept or reused; and what an earlier build has for it."""
@@ -198,11 +184,14 @@ class FaceWork:
 
 
 class FlowWork:
-    """The work of the flow pool, on a CPU or GPU: optical flow, aligned face and reference frame of a draft."""
+    """The work of the flow pool, on a CPU or GPU: optical flow, aligned face and reference frame of a draft.
 
-    def __init__(self, config: CurationConfig, planned: str | None = None) -> None:
+    In a run that is ``reusing`` an earlier build, a network is loaded only when a draft needs it.
+    """
+
+    def __init__(self, config: CurationConfig, planned: str | None = None, reusing: bool = False) -> None:
         self._config = config
-        self._tools = FlowTools.for_worker(config, planned)
+        self._tools = LateFlowTools(config, planned) if reusing else FlowTools.for_worker(config, planned)
 
     def finish(self, decision: Decision, draft: Draft) -> tuple[Decision, dict[str, bytes] | None]:
         """The final decision, and the encoded fields of the sample; None instead of the fields if it failed."""
@@ -216,6 +205,8 @@ class FlowWork:
             if machine_is_at_fault(error):
                 raise  # the engine tries the clip on another worker
             outcome = _failure(decision.clip, clock, error)
+            if isinstance(error, CannotLoad):
+                decision = replace(decision, _reuse=Reuse(cannot_load=str(error)))
         wall_s, cpu_s = decision.wall_s | clock.wall_s, decision.cpu_s | clock.cpu_s
         worn = resident_mib() > self._config.run.flow.recycle_mib
         decided = replace(decision, outcome=outcome, statistics=statistics, wall_s=wall_s, cpu_s=cpu_s)
@@ -240,24 +231,6 @@ def _limit_memory(_worker: object, mib: int) -> None:
     limit_memory(mib)
 
 
-def _span_s(clip: Clip, probed: Probe) -> float:
-    return max(0.0, min(probed.duration_s, clip.t1_s or probed.duration_s) - clip.t0_s)
-
-
-def _skipped_pixels(probed: Probe, clip: Clip) -> int:
-    """The pixels in front of ``clip`` that are decoded too, because its file can be read only from the start."""
-    if (probed.timed and not probed.joined) or not clip.t0_s:
-        return 0
-    return pixels_in_span(probed, replace(clip, t0_s=0.0, t1_s=clip.t0_s))
-
-
-def _refuse_long(clip: Clip, probed: Probe) -> None:
-    if (hours := _span_s(clip, probed) / 3600) > _LONGEST_H:
-        raise OversizedVideoError(
-            f"{clip.path} lasts {hours:.1f} hours, but at most {_LONGEST_H} are supported; split it, or list spans of it"
-        )
-
-
 def _cut(
     pipeline: ClipPipeline, chosen: Chosen, row: Decision, clock: StepClock, told: Callable[[str], str]
 ) -> tuple[Decision, Draft | None]:
@@ -271,6 +244,8 @@ def _cut(
             raise
         outcome = _failure(chosen.clip, clock, error, told)
     row = replace(row, clip=chosen.clip, track=chosen.track, lane=chosen.lane.number, signature=chosen.signature)
+    if row._reuse is not None and draft is not None:
+        row = replace(row, _reuse=replace(row._reuse, video=bool(draft._earlier)))
     return _decided(row, outcome, chosen.window.statistics, chosen.window, clock), draft
 
 

@@ -1,8 +1,8 @@
 """Makes the draft of a window that passed: encodes its frames and landmarks, and records where they came from."""
 
 from collections import deque
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +12,7 @@ import numpy as np
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._clock import StepClock
+from faceloom.curation._cut.videos import Videos
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._framing.export_crop import as_sample
 from faceloom.curation._select.candidates import Candidate
@@ -40,6 +41,8 @@ class Draft:
 
     fields: dict[str, bytes]
     meta: dict[str, Any]
+    _earlier: Mapping[str, bytes] = field(default_factory=dict)
+    """If the video was taken from a sample of an earlier build: what else of that sample may be taken."""
 
 
 def cut_draft(
@@ -52,25 +55,54 @@ def cut_draft(
     config: CurationConfig,
     clock: StepClock,
     panel: Region | None = None,
+    videos: Videos | None = None,
 ) -> Draft:
     """The draft of a ``window`` of the frames ``sampling``, which is recorded as ``clip``.
 
-    Raises whatever a decoder or model raises; ``clock.current`` then names the step.
+    Its video is noted in ``videos``, and is taken from there if possible. Raises whatever a decoder or model raises;
+    ``clock.current`` then names the step.
     """
-    window = _sample_part(window)
     with clock.step("crop"):
-        shown = pad_to_window(np.arange(window.start, window.stop))
-        source = reader.frames(sampling.indices[shown])
-        frames, record = shown_frames(
-            source, window.record, shown - window.start, _sample_crop(window), smirk, config.sample_video.quick
-        )
+        inputs = video_inputs(window, probed, sampling, config)
+        earlier = videos and videos.earlier(inputs)
+        window, shown = _sample_part(window), sample_frames(window)
+        at, crop = shown - window.start, _sample_crop(window)
+        if earlier is None or smirk is not None:
+            source = reader.frames(sampling.indices[shown])
+            frames, record = shown_frames(source, window.record, at, crop, smirk, config.sample_video.quick)
+        else:
+            record = window.record.frames(at)
     with clock.step("encode"):
-        draft = draft_of(clip, probed, sampling, window, shown, frames, record, config)
+        if earlier is None:
+            draft = draft_of(clip, probed, sampling, window, shown, frames, record, config)
+        else:
+            fields, audio = earlier
+            draft = _with_video(clip, probed, sampling, window, shown, fields["video.mp4"], audio, record, config)
+            draft = replace(draft, _earlier=fields)
+        if videos is not None:
+            videos.note(inputs, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
     if reader.transparent:
         draft.meta["source_transparent"] = True
     if panel is not None:
         draft.meta["panel_xywh"] = list(panel)
     return draft
+
+
+def sample_frames(window: Candidate) -> np.ndarray:
+    """Which sampled frames the sample of ``window`` shows, ``[49]``."""
+    return pad_to_window(np.arange(window.start, min(window.stop, window.start + FRAMES)))
+
+
+def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: CurationConfig) -> dict[str, object]:
+    """All that the video of the sample of ``window`` depends on, besides the bytes of its source."""
+    window, shown = _sample_part(window), sample_frames(window)
+    return {
+        "frames": [sampling.indices[shown], sampling.times_s[shown], window.stop - window.start, sampling.fps],
+        "size": [probed.width, probed.height],
+        "crop": _sample_crop(window),
+        "audio_moved_ms": _late_ms(window, config),
+        "settings": config.sample_video.model_dump(mode="json"),
+    }
 
 
 def shown_frames(
@@ -129,9 +161,25 @@ def draft_of(
             audio = "none" if sound is None else "kept"
         except (av.FFmpegError, ValueError):  # ValueError: a layout that PyAV does not know
             audio = "unreadable"
-    crop = _sample_crop(best)
+    video = encode_sample(frames, sampling.fps, sound, config.sample_video)
+    return _with_video(clip, probed, sampling, best, shown, video, audio, record, config)
+
+
+def _with_video(
+    clip: Clip,
+    probed: Probe,
+    sampling: Sampling,
+    best: Candidate,
+    shown: np.ndarray,
+    video: bytes,
+    audio: str,
+    record: LandmarkRecord,
+    config: CurationConfig,
+) -> Draft:
+    """As :func:`draft_of`, with the encoded ``video`` and what became of its ``audio``."""
+    n_valid, moved_ms, crop = best.stop - best.start, _late_ms(best, config), _sample_crop(best)
     fields = {
-        "video.mp4": encode_sample(frames, sampling.fps, sound, config.sample_video),
+        "video.mp4": video,
         "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),
         "blendshapes.npy": encode_field("blendshapes.npy", record.blendshapes.astype(np.float16)),
         "pose.npy": encode_field("pose.npy", record.pose),

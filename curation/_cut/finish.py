@@ -4,8 +4,10 @@ Everything here is computed from the *decoded* video of the sample, so that all 
 and so that flow and tokens can be computed later from the stored sample, with the same result.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 import cv2
@@ -13,18 +15,22 @@ import numpy as np
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._features.face_tokens import FaceEncoder, align_face, choose_frame, face_encoder
+from faceloom.curation._features.face_tokens import FaceEncoder, align_face, choose_frame, face_encoder, fetch_encoder
 from faceloom.curation._features.flow import FlowEstimator, clip_flow
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.model_files import flow_weights
+from faceloom.errors import UserError
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field, encode_field
 from faceloom.shards.video import _decode_some, decode_video
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
 _JPEG_QUALITY = 95
+_LANDMARKS = "landmarks.u16.npy"
+_FLOW_FIELDS = ("flow.npy", "flow_pairs.npy")
 
 
 @dataclass(frozen=True)
@@ -40,22 +46,68 @@ class FlowTools:
 
         Raises :class:`faceloom.errors.UserError` if weights are missing, or if the encoder's fingerprint is not ``planned``.
         """
-        estimator = None
-        if config.flow.model != "none":
-            estimator = FlowEstimator(config.flow, model_path(config.flow.model, "flow.model"))
-        return cls(estimator, face_encoder(config.face, planned=planned))
+        return cls(_estimator(config), face_encoder(config.face, planned=planned))
 
     @classmethod
     def for_worker(cls, config: CurationConfig, planned: str | None) -> "FlowTools":
         """Like :meth:`load`, but first set the threads of this process and fetch the weights that its node lacks."""
         cv2.setNumThreads(1)
         if has_networks(config):
-            import torch
-
-            # A network's last bits depend on the number of threads, so the config sets it, not the machine.
-            torch.set_num_threads(config.flow.threads)
+            _set_threads(config)
         bring_to_node(flow_weights(config))
         return cls.load(config, planned)
+
+
+class CannotLoad(UserError):
+    """A network was needed and could not be loaded. No sample is to blame, so the run must stop."""
+
+
+class LateFlowTools:
+    """As :class:`FlowTools`, but each network is loaded at first use, which raises :class:`CannotLoad` if that fails.
+
+    Missing weights are still fetched, or refused with :class:`UserError`, at once.
+    """
+
+    def __init__(self, config: CurationConfig, planned: str | None) -> None:
+        cv2.setNumThreads(1)
+        bring_to_node(flow_weights(config))
+        fetch_encoder(config.face)
+        self._config, self._planned = config, planned
+
+    @cached_property
+    def estimator(self) -> FlowEstimator | None:
+        """RAFT."""
+        with self._loading(network=self._config.flow.model != "none"):
+            return _estimator(self._config)
+
+    @cached_property
+    def encoder(self) -> FaceEncoder | None:
+        """The face encoder."""
+        with self._loading(network=self._config.face.encoder == "siglip"):
+            return face_encoder(self._config.face, planned=self._planned)
+
+    @contextmanager
+    def _loading(self, *, network: bool) -> Iterator[None]:
+        try:
+            if network:
+                _set_threads(self._config)
+            yield
+        except Exception as error:
+            if machine_is_at_fault(error):
+                raise
+            raise CannotLoad(message_of(error)) from error
+
+
+def _estimator(config: CurationConfig) -> FlowEstimator | None:
+    model = config.flow.model
+    return None if model == "none" else FlowEstimator(config.flow, model_path(model, "flow.model"))
+
+
+def _set_threads(config: CurationConfig) -> None:
+    import torch
+
+    # A network's last bits depend on the number of threads, so the config sets it, not the machine.
+    torch.set_num_threads(config.flow.threads)
 
 
 def has_networks(config: CurationConfig) -> bool:
@@ -64,16 +116,30 @@ def has_networks(config: CurationConfig) -> bool:
 
 
 def finish(
-    draft: Draft, tools: FlowTools, config: CurationConfig, statistics: dict[str, float], clock: StepClock
+    draft: Draft,
+    tools: FlowTools | LateFlowTools,
+    config: CurationConfig,
+    statistics: dict[str, float],
+    clock: StepClock,
 ) -> dict[str, bytes]:
-    """The encoded fields of the finished sample. Adds the statistics of its flow to ``statistics``."""
+    """The encoded fields of the finished sample. Adds the statistics of its flow to ``statistics``.
+
+    What the earlier sample with the same video has is not computed again.
+    """
     meta = {**draft.meta, "flow": None}
     fields = dict(draft.fields)
     clip_id, n_valid = meta["clip_id"], meta["n_valid"]
+    earlier = draft._earlier if "meta.json" in draft._earlier else {}
+    was = decode_field("meta.json", earlier["meta.json"]) if earlier else {}
 
     frames: np.ndarray | Mapping[int, np.ndarray] | None = None
     with clock.step("flow"):
-        if tools.estimator is not None:
+        if all(name in earlier for name in _FLOW_FIELDS):
+            fields |= {name: earlier[name] for name in _FLOW_FIELDS}
+            meta["flow"] = was["flow"]
+            pairs = decode_field("flow_pairs.npy", earlier["flow_pairs.npy"])
+            statistics |= _flow_statistics(pairs, n_valid, was["flow"]["p995"])
+        elif tools.estimator is not None:
             frames = decode_video(fields["video.mp4"])
             flow, meta["flow"], measured = sample_flow(frames, meta, tools.estimator)
             fields |= flow
@@ -84,18 +150,21 @@ def finish(
         found = np.array(meta["found"])[:n_valid]
         meta["face_frame"] = choose_frame(clip_id, "face", found, yaw)
         meta["reference_frame"] = choose_frame(clip_id, "reference", found, yaw)
-        if frames is None:
-            frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
-        face = sample_face(frames, meta, decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))
-        if tools.encoder is not None:
-            fields["face_tokens.npy"] = encode_field("face_tokens.npy", tools.encoder(face))
+        same = ["reference.jpg"] if was.get("reference_frame") == meta["reference_frame"] else []
+        if was.get("face_frame") == meta["face_frame"] and earlier.get(_LANDMARKS) == fields[_LANDMARKS]:
+            same += ["face.jpg", "face_tokens.npy"]
+        fields |= {name: earlier[name] for name in same if name in earlier}
+        encoder = None if "face_tokens.npy" in fields else tools.encoder
+        if encoder is not None or not fields.keys() >= {"face.jpg", "reference.jpg"}:
+            if frames is None:
+                frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
+            face = sample_face(frames, meta, decode_field(_LANDMARKS, fields[_LANDMARKS]))
+            if encoder is not None:
+                fields["face_tokens.npy"] = encode_field("face_tokens.npy", encoder(face))
+            fields |= {"face.jpg": _jpeg(face), "reference.jpg": _jpeg(frames[meta["reference_frame"]])}
 
     meta |= {"face_encoder": config.face.encoder, "statistics": as_stored(statistics)}
-    return fields | {
-        "face.jpg": _jpeg(face),
-        "reference.jpg": _jpeg(frames[meta["reference_frame"]]),
-        "meta.json": encode_field("meta.json", meta),
-    }
+    return fields | {"meta.json": encode_field("meta.json", meta)}
 
 
 def sample_flow(
@@ -116,7 +185,11 @@ def sample_flow(
         "p995": result.p995,
         **({} if estimator.dtype == "fp32" else {"dtype": estimator.dtype}),
     }
-    return fields, entry, {"flow_mean_px": float(result.pairs[: n_valid - 1, 0].mean()), "flow_p995_px": result.p995}
+    return fields, entry, _flow_statistics(result.pairs, n_valid, result.p995)
+
+
+def _flow_statistics(pairs: np.ndarray, n_valid: int, p995: float) -> dict[str, float]:
+    return {"flow_mean_px": float(pairs[: n_valid - 1, 0].mean()), "flow_p995_px": p995}
 
 
 def sample_face(

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import dropwhile
 
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.lanes import Analyst, Lane
@@ -10,7 +11,9 @@ from faceloom.curation._analyse.store import Store
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.drafts import Draft, cut_draft
+from faceloom.curation._cut.drafts import Draft, cut_draft, sample_frames, video_inputs
+from faceloom.curation._cut.read_ahead import read_ahead
+from faceloom.curation._cut.videos import FieldsOf, Videos
 from faceloom.curation._select.best import best_of_parts, select_best
 from faceloom.curation._select.every_second import Tiled, select_every_second, tile_shot
 from faceloom.curation._select.judging import Judge, WindowMeasure
@@ -45,11 +48,13 @@ class ClipPipeline:
         config: CurationConfig,
         clock: StepClock,
         store: Store | None = None,
+        fields_of: FieldsOf | None = None,
     ) -> None:
         self.selection = Selection()
         self.decoder: str | None = None
         self._clip, self._config, self._clock, self._store = clip, config, clock, store or Store(clip.clip_id)
         self._tools, self._canonical = (tools, tools.canonical) if isinstance(tools, FaceTools) else (None, tools)
+        self._videos = store and Videos(store, fields_of)
         self._footage: Footage | None = None
         self._was_transparent = False
         ready = self._tools and self._tools.measures(config)
@@ -80,8 +85,10 @@ class ClipPipeline:
         """The draft of a window of the selection."""
         assert self._tools is not None
         lane, probed = chosen.lane, chosen.lane.part.probed
-        source = self.reader_of(probed), probed, lane.sampling
-        return cut_draft(chosen.clip, chosen.window, *source, self._tools.smirk, self._config, clock, lane.panel)
+        if self._store.reused:
+            self._read_ahead(chosen)
+        given = chosen.clip, chosen.window, self.reader_of(probed), probed, lane.sampling, self._tools.smirk
+        return cut_draft(*given, self._config, clock, lane.panel, self._videos)
 
     def reader_of(self, probed: Probe) -> FrameReader:
         """A reader of one of the clip's parts. That of the last one may still have its frames in memory."""
@@ -92,6 +99,23 @@ class ClipPipeline:
         """What is to be stored. Nothing, if frames had transparent parts: only decoding them all again would tell that."""
         transparent = self._was_transparent or (self._footage is not None and self._footage.ever_transparent)
         return {} if transparent else self._store.tables()
+
+    def _read_ahead(self, chosen: Chosen) -> None:
+        """With a stored analysis, no frames are in memory. Those of the next windows are decoded with those of ``chosen``."""
+        footage, videos = self._footage, self._videos
+        if footage is None or videos is None or chosen.lane.part is not footage.part:
+            return
+        probed, smirk = footage.part.probed, self._tools and self._tools.smirk
+
+        def is_decoded(each: Chosen) -> bool:
+            return bool(smirk) or not videos.has(video_inputs(each.window, probed, each.lane.sampling, self._config))
+
+        if is_decoded(chosen):
+            rest = dropwhile(lambda each: each is not chosen, self.selection.chosen)
+            near = (each for each in rest if each.lane.part is footage.part and is_decoded(each))
+            windows = (each.lane.sampling.indices[sample_frames(each.window)] for each in near)
+            footage.begin_shot()  # lets the frames of the last shot go
+            read_ahead(footage.whole, probed.pts_s, next(windows), windows)
 
     def _every_second(self, parts: Sequence[Part]) -> Selection:
         lanes: list[Tiled] = []

@@ -1,6 +1,9 @@
-"""Finds what an earlier build has stored of a clip."""
+"""Finds what an earlier build has stored of a clip: its analysis, and its samples."""
 
-from dataclasses import dataclass
+import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -12,10 +15,26 @@ from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._reused import Reuse
 from faceloom.curation.additions import _ids
 from faceloom.curation.ledger import manifest_rows, read_fragments
+from faceloom.errors import UserError
 from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables, analysed_parts
-from faceloom.shards._format.storage import file_names
-from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
+from faceloom.shards._format.storage import file_names, read_bytes
+from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.index import DamageError, LayerIndex, read_field, read_index
+from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import location
+from faceloom.storage.transfers import StorageConfig, attempts
+
+_MADE_BY = {
+    "video.mp4": (),
+    "meta.json": (),
+    "landmarks.u16.npy": (),
+    "flow.npy": ("flow",),
+    "flow_pairs.npy": ("flow",),
+    "face.jpg": ("face",),
+    "reference.jpg": ("face",),
+    "face_tokens.npy": ("face", "face_tokens"),
+}
+"""The fields that a later cut can use, and the fingerprints that must be the same for that."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -25,6 +44,11 @@ class Earlier:
     root: str
     ids: NDArray[np.uint64]
     parts: NDArray[np.int32]
+    fingerprints: Mapping[str, str]
+    indexes: Mapping[int, str]
+    """The sha256 of each block's index, if the dataset is complete."""
+    alike: frozenset[str] = frozenset()
+    """The groups of fields that the new build makes in the same way."""
 
     @classmethod
     def of(cls, dataset: Path) -> "Earlier":
@@ -36,7 +60,13 @@ class Earlier:
         ids = np.concatenate([np.empty(0, np.uint64), *by_part])
         order = np.argsort(ids)
         numbers = np.repeat(np.array(parts, np.int32), [*map(len, by_part)])
-        return cls(str(dataset.absolute()), ids[order], numbers[order])
+        record = DatasetRecord.load(dataset)
+        indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
+        return cls(str(dataset.absolute()), ids[order], numbers[order], dict(record.fingerprints), indexes)
+
+    def for_build(self, fingerprints: Mapping[str, str]) -> "Earlier":
+        """As a new build with these ``fingerprints`` may use it."""
+        return replace(self, alike=frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items()))
 
     def part_of(self, clip_id: str) -> int | None:
         """The block that has the clip; None if none with an analysis has."""
@@ -53,6 +83,29 @@ class Earlier:
             return {}, Reuse(damage=str(error))
         changed = any(was != source for was, _ in results_in(tables, PARTS))
         return {} if changed else tables, Reuse(changed=changed)
+
+    def fields_of(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
+        """The fields of a ``sample`` of that clip which the new build can use. What cannot be read is left out."""
+        part, fields = self.part_of(clip_id), {}
+        with attempts(storage):
+            if part is None or (index := _index(self, part)) is None:
+                return {}
+            tar = tar_path(location(self.root), part)
+            for name in (name for name, groups in _MADE_BY.items() if self.alike.issuperset(groups)):
+                with suppress(KeyError, DamageError, OSError, UserError):
+                    fields[name] = read_field(tar, index.entry(sample, name))
+        return fields
+
+
+@lru_cache(maxsize=1)
+def _index(earlier: Earlier, part: int) -> LayerIndex | None:
+    """None if it is damaged, or is that of another dataset, to which the fingerprints do not apply."""
+    path = index_path(location(earlier.root), part)
+    try:
+        listed = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
+        return read_index(path) if listed else None
+    except (DamageError, OSError, UserError):
+        return None
 
 
 @lru_cache(maxsize=1)

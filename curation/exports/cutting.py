@@ -11,12 +11,14 @@ from typing import Any, Literal, cast
 
 import cv2
 import numpy as np
+import pyarrow as pa
 import ray
 from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
+from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._words import Transcript, prompt
@@ -39,6 +41,7 @@ from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
 _USUAL = SampleVideoConfig()
@@ -85,6 +88,7 @@ class Cut:
     failure: Failure | None = None
     unfit: str | None = None
     size: tuple[int, int] | None = None
+    _written: Written | None = None
 
 
 @dataclass(frozen=True)
@@ -109,11 +113,19 @@ class _Take:
 class ClipCutter:
     """Cuts clips of the dataset at ``root`` into ``out``, each into ``frames`` frames for ``target``.
 
-    Without ``shapes``, each has the crop of its sample.
+    Without ``shapes``, each has the crop of its sample. With the files of an ``earlier`` export, which may be none, the same
+    videos are copied from there, and each :class:`Cut` has checksums.
     """
 
     def __init__(
-        self, root: str, out: str, target: Target, frames: int, storage: StorageConfig, shapes: Shapes | None = None
+        self,
+        root: str,
+        out: str,
+        target: Target,
+        frames: int,
+        storage: StorageConfig,
+        shapes: Shapes | None = None,
+        earlier: pa.Table | None = None,
     ) -> None:
         cv2.setNumThreads(1)  # the workers already run in parallel
         self._root = location(root)
@@ -121,7 +133,7 @@ class ClipCutter:
         self._out = Path(out)
         self._written = self._target.written(frames)
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
-        self._shapes = shapes
+        self._shapes, self._earlier = shapes, earlier
         self._compression = _USUAL if shapes is None else shapes.wanted.video
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
@@ -147,7 +159,7 @@ class ClipCutter:
                 if target.paired:
                     self._write_driver(take)
             with clock.step("cut"):
-                self._write_videos(take, track)
+                written = self._copy_or_write_videos(take, track)
                 if "reference" in target.parts:
                     self._write_reference(take)
                 start_s = take.sound_start_s
@@ -155,7 +167,7 @@ class ClipCutter:
                 kept = replace(kept, caption=prompt(target.speech, kept.caption, said), said=said)
                 if target.loader.beside:
                     self._write_caption(replace(take, kept=kept))
-            return Cut(kept, size=take.crop.size), None
+            return Cut(kept, size=take.crop.size, _written=written), None
         except UnfitError as error:
             return Cut(kept, unfit=str(error)), None
         except Exception as error:
@@ -201,6 +213,23 @@ class ClipCutter:
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, crop or stored_frame(meta), landmarks, landmarks_s)
+
+    def _copy_or_write_videos(self, take: _Take, track: NDArray[np.float32] | None) -> Written | None:
+        """``inputs`` must name all that :meth:`_write_videos` reads."""
+        if self._earlier is None:
+            self._write_videos(take, track)
+            return None
+        target, probed = self._target, take.probed
+        parts = {"video"} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
+        inputs = {
+            "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, self._written],
+            "target": [sorted(parts), target.fps, target.delay, target.track],
+            "video": [take.crop, self._compression.model_dump(mode="json"), track],
+            "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
+            "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
+        }
+        paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
+        return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track))
 
     def _write_videos(self, take: _Take, track: NDArray[np.float32] | None) -> None:
         """Write the clip and, if the model reads them, the face alone and the skeleton, in one pass over the source."""

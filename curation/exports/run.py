@@ -5,6 +5,7 @@ from functools import partial
 
 import ray
 
+from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import fragment_path, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, ExportPlan
@@ -24,13 +25,18 @@ _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/,
 
 
 class ExportRunner(Runner[KeptClip, Cut]):
-    """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to."""
+    """Carries out an :class:`ExportPlan` on the Ray cluster that this process is connected to.
+
+    A build gives it ``checksums``, so that it copies what an earlier build has exported, and a later one can do the same.
+    """
 
     _noun, _label, _remedies = "clip", "exported", _REMEDIES
 
-    def __init__(self, plan: ExportPlan, report: Callable[[Progress], None]) -> None:
+    def __init__(
+        self, plan: ExportPlan, report: Callable[[Progress], None], checksums: Checksums | None = None
+    ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
-        self._plan = plan
+        self._plan, self._checksums, self._copied = plan, checksums, 0
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every clip that is left, then write the lists that the trainer reads.
@@ -70,6 +76,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
         return Cut(kept, failure)
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> None:
+        if self._checksums is not None:
+            self._checksums.write(part, cuts)
+            self._copied += sum(cut._written.copied for cut in cuts if cut._written)
         write_fragment(self._plan.out, part, cuts, sized=self._plan.shapes is not None)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
@@ -77,7 +86,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
-        start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig(), plan.shapes)
+        earlier = self._checksums and ray.put(self._checksums.earlier)
+        start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig(), plan.shapes, earlier)
         return self._one_pool(
             "export",
             plan.blocks_left(),

@@ -420,6 +420,7 @@ class FrameReader:
         self._taken_mib, self._kept_mib = taken_mib, kept_mib
         self._half_s = 0.5 / probed.fps if probed.fps else 0.5
         self._kept: dict[int, av.VideoFrame] = {}
+        self._expected: set[int] = set()
         self._in_rgb = RgbConverter()
         # As frames are decoded, which is how they are kept: 1.5 for 4:2:0 in 8 bits, twice that in 10 bits.
         self._bytes_per_px = av.VideoFormat(probed.pixel_format).padded_bits_per_pixel / 8
@@ -438,14 +439,25 @@ class FrameReader:
         on the way, so that nothing is decoded twice. Raises :class:`UnreadableVideoError` if a frame cannot be decoded.
         """
         wanted = [int(i) for i in indices]
-        if wanted and not self._kept.keys() >= set(wanted):
+        if not self._has(wanted):
             later = {int(i) for i in keep}
+            if wanted[0] in self._expected and self._can_keep(len(later | self._expected | self._kept.keys())):
+                later |= self._expected - self._kept.keys()
             if not self._can_keep(len(later | self._kept.keys())):
                 later = set()
             yield from self._decode(wanted, later)
             return
         for index in wanted:
             yield self._pixels(self._kept[index], index)
+
+    def _has(self, indices: Sequence[int] | np.ndarray) -> bool:
+        return all(index in self._kept for index in indices)
+
+    def _expect(self, indices: set[int], *, make_room: bool = False) -> None:
+        """Once one of these frames has to be decoded, keep them all if they fit. ``make_room`` lets others go for that."""
+        self._expected = indices
+        if make_room and not self._can_keep(len(indices | self._kept.keys())):
+            self._kept = {index: frame for index, frame in self._kept.items() if index in indices}
 
     def _can_keep(self, frames: int) -> bool:
         room_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib

@@ -1,0 +1,71 @@
+"""What the videos of a build's export were made of, and their checksums, so that a later build can copy them.
+
+They lie with the dataset's analysis, one file for each part, because an export holds only what it always has. The part's
+record does not list them, since they come later: a file is trusted only if it has the checksum that was stored with its key.
+A clip appears only as a hash of its id, and counts only while the export's outcomes list it.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.curation._analyse.store import digest
+from faceloom.curation.exports._copying import EARLIER_SCHEMA
+from faceloom.curation.exports.cutting import Cut
+from faceloom.curation.exports.outcomes import exported_clips
+from faceloom.curation.exports.plan import read_record
+from faceloom.errors import UserError
+from faceloom.shards._format.analysis import analysed_parts, record_path, table_path
+from faceloom.shards._format.storage import parquet_source, remove_temporaries, write_table
+
+TABLE = "export"
+_SCHEMA = pa.schema(dict.fromkeys(("clip", "key", "part", "sha256"), pa.string()))
+
+
+@dataclass(frozen=True)
+class Checksums:
+    """Those that an export of ``dataset`` leaves there, and the files of an ``earlier`` export that it may copy."""
+
+    dataset: Path
+    earlier: pa.Table
+
+    @classmethod
+    def of(cls, dataset: Path, earlier_dataset: Path | None = None, earlier_export: Path | None = None) -> "Checksums":
+        """What cannot be read of the earlier build is left out."""
+        parts = [] if earlier_dataset is None or earlier_export is None else _files(earlier_dataset, earlier_export)
+        return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).combine_chunks())
+
+    def write(self, part: int, cuts: Sequence[Cut]) -> None:
+        """Store those of one part, if it has an analysis."""
+        if not record_path(self.dataset, part).is_file():
+            return
+        rows = [
+            {"clip": digest(cut.clip.clip_id), "key": cut._written.key, "part": name, "sha256": sha256}
+            for cut in cuts
+            if cut._written is not None
+            for name, sha256 in sorted(cut._written.sha256.items())
+        ]
+        path = table_path(self.dataset, TABLE, part)
+        remove_temporaries(path.parent)
+        write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
+
+
+def _files(dataset: Path, export: Path) -> Iterator[pa.Table]:
+    try:
+        target = read_record(export).target
+    except (UserError, OSError):
+        return
+    folder = export.absolute()
+    for part in analysed_parts(dataset):
+        with suppress(UserError, OSError, KeyError, ValueError, pa.ArrowException):
+            ids = {digest(clip_id): clip_id for clip_id, _ in exported_clips(export, [part])}
+            with pq.ParquetFile(
+                parquet_source(table_path(dataset, TABLE, part)), page_checksum_verification=True
+            ) as file:
+                rows = [row for row in file.read().to_pylist() if row["clip"] in ids]
+            files = [{**row, "path": str(folder / target.file(row["part"], ids[row["clip"]]))} for row in rows]
+            yield pa.Table.from_pylist(files, EARLIER_SCHEMA)

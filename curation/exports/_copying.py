@@ -1,0 +1,54 @@
+"""Copies a clip's videos from the export of an earlier build, if they were made of the same and are undamaged."""
+
+import hashlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom import revisions
+from faceloom.curation._analyse.store import digest
+from faceloom.curation._cut.videos import ENCODERS
+from faceloom.shards._format.storage import write_atomic
+
+_REVISION = 1
+"""Raise it if the same inputs give other files."""
+EARLIER_SCHEMA = pa.schema(dict.fromkeys(("key", "part", "path", "sha256"), pa.string()))
+"""One row for each file of an earlier export that may be copied."""
+
+
+@dataclass(frozen=True)
+class Written:
+    """The ``sha256`` of a clip's files by their part, and a ``key`` for all that they depend on."""
+
+    key: str
+    sha256: Mapping[str, str]
+    copied: bool
+
+
+def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], write: Callable[[], None]) -> Written:
+    """Copy the files that ``earlier`` has for ``inputs`` to ``paths``, by part. If one is in doubt, ``write`` all."""
+    key = digest([_REVISION, revisions.VIDEO, ENCODERS, inputs])
+    rows = {row["part"]: row for row in earlier.filter(pc.equal(earlier["key"], key)).to_pylist()}
+    files = {part: _checked(Path(row["path"]), row["sha256"]) for part, row in rows.items()}
+    whole = {part: data for part, data in files.items() if data is not None}
+    if whole.keys() != paths.keys():
+        write()
+        return Written(key, {part: _sha256(path.read_bytes()) for part, path in paths.items()}, copied=False)
+    for part, path in paths.items():
+        write_atomic(path, whole[part])
+    return Written(key, {part: rows[part]["sha256"] for part in paths}, copied=True)
+
+
+def _checked(path: Path, sha256: str) -> bytes | None:
+    try:
+        data = path.read_bytes()
+    except OSError:
+        return None
+    return data if _sha256(data) == sha256 else None
+
+
+def _sha256(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()
