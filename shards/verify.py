@@ -14,6 +14,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.analysis_check import check_analysis
 from faceloom.shards._format.card import SHARDS_CARD_NAME
 from faceloom.shards._format.measures import check_measures
 from faceloom.shards._format.storage import is_temporary, parquet_source, read_bytes
@@ -42,7 +43,7 @@ from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
 
 
 def verify(dataset_dir: Path) -> list[Problem]:
-    """Check a whole dataset with its layers and measures. An empty list means that every byte is as it was written.
+    """Check a dataset with its layers, measures and analysis. An empty list means that every byte is as it was written.
 
     A damaged, missing or unreadable file never raises an error, but is reported as a :class:`Problem`. Memory does not
     grow with the dataset. If ``dataset.json`` itself cannot be trusted, that is the only problem reported. If the record
@@ -83,7 +84,8 @@ def verify(dataset_dir: Path) -> list[Problem]:
         blocks = record.in_work(dataset_dir).manifest.blocks
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
-    return [*problems, *check_measures(dataset_dir, record), *_check_strays(dataset_dir, blocks, base, layers)]
+    problems += [*check_measures(dataset_dir, record), *check_analysis(dataset_dir, record, base.remedy)]
+    return [*problems, *_check_strays(dataset_dir, blocks, base, layers)]
 
 
 @dataclass(frozen=True)

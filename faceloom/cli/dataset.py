@@ -30,6 +30,7 @@ _CLIP = (
 @commands.command("verify", epilog="Example: faceloom verify dataset")
 def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference."""
+    from faceloom.shards._format.analysis import analysed_parts
     from faceloom.shards.verify import verify as problems_of
 
     problems = problems_of(dataset)
@@ -41,7 +42,9 @@ def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     if problems:
         raise CheckFailed(f"{dataset}: {counted(len(problems), 'problem')}")
     if not as_json:
-        text_console().print(f"{dataset}: every file is intact")
+        blocks = len(analysed_parts(dataset))
+        also = f", including the stored analysis of {counted(blocks, 'block')}" if blocks else ""
+        text_console().print(f"{dataset}: every file is intact{also}", soft_wrap=True)
 
 
 @commands.command("status", epilog="Example: faceloom status dataset --clips")

@@ -41,11 +41,13 @@ group = typer.Typer(
 @group.command("stats", epilog="Example: faceloom shards stats dataset --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Show how many shards, samples and bytes a dataset has, by layer and field."""
-    from faceloom.shards._format.stats import stats
+    from faceloom.shards._format.stats import analysis_stats, stats
 
-    layers = stats(dataset)
+    layers, analysis = stats(dataset), analysis_stats(dataset)
     if as_json:
-        print_json([{**vars(layer), "fields": [vars(field) for field in layer.fields]} for layer in layers])
+        base, *others = ({**vars(layer), "fields": [vars(field) for field in layer.fields]} for layer in layers)
+        # Programs take every element for a layer, so the analysis is a key of the base, with which it was written.
+        print_json([base if analysis is None else base | {"analysis": vars(analysis)}, *others])
         return
     console = text_console()
     for layer in layers:
@@ -63,6 +65,14 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         for field in layer.fields:
             size, mean = f"{field.bytes / 1e6:.1f}", f"{field.mean_bytes / 1e3:.1f}"
             table.add_row(f"  {field.field}", str(field.samples), size, mean)
+        console.print(table)
+    if analysis is not None:
+        size = f"{sum(analysis.tables.values()) / 1e6:.1f} MB"
+        console.print(f"analysis: {size} for {analysis.blocks} of {counted(layers[0].parts, 'block')}", highlight=False)
+        table = Table("  table", box=None, header_style="bold")
+        table.add_column("MB", justify="right")
+        for name, nbytes in analysis.tables.items():
+            table.add_row(f"  {name}", f"{nbytes / 1e6:.1f}")
         console.print(table)
 
 

@@ -24,6 +24,7 @@ _NOT_REACHED = (
     "the footage itself, and other manifests, lists and ledgers of pairs",
     "other exports; the command that made one removes the clips from it",
     "other audit pages, contact sheets, and validation videos of training runs",
+    "other builds of the same footage that were not named, also those made with --reuse: each has its own analysis",
     "backups and repacked datasets that were not named, and the caches of readers, trainers and Hugging Face datasets",
 )
 
@@ -103,6 +104,10 @@ def takedown(
                     console.print(f"  and {counted(len(each.sources) - _SHOWN, 'more source')}, which --json lists")
                 for line in _track_lines(each, plan=plan):
                     console.print(f"  {line}", highlight=False, soft_wrap=True)
+                if each.analysed:
+                    clips = counted(each.analysed_clips, "clip")
+                    line = f"  also covers the stored analysis of {clips}, with everybody else in them"
+                    console.print(line, highlight=False, soft_wrap=True)
                 for path in beside[each.root].paths:
                     console.print(f"  also covers {path}", highlight=False, soft_wrap=True)
         if not plan:

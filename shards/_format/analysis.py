@@ -6,7 +6,9 @@ Every table has a ``clip_id``, and one row group per clip. What the other column
 """
 
 import hashlib
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -22,7 +24,9 @@ from faceloom.shards.dataset import Sha256, ledger_path, part_name
 ANALYSIS_FOLDER = "analysis"
 VERSION = 1
 """Of the folder's layout. A table that changes raises its own revision instead, which is part of the key of its rows."""
-REMEDY = f"delete it, or the whole folder {ANALYSIS_FOLDER}: the dataset works without"
+EXPORT_TABLE = "export"
+"""The checksums of exported files, which come after the block is committed. No record lists it, and it has no ``clip_id``."""
+_TABLE_NAME = r"^[a-z][a-z0-9_]*$"
 
 Tables = Mapping[str, pa.Table]
 """The rows of one clip, by the name of their table."""
@@ -37,7 +41,7 @@ class AnalysisRecord(SealedRecord):
 
     version: int
     ledger: Sha256
-    tables: Mapping[Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$")], Sha256]
+    tables: Mapping[Annotated[str, StringConstraints(pattern=_TABLE_NAME)], Sha256]
 
 
 def record_path(root: Path, part: int) -> Path:
@@ -50,25 +54,42 @@ def table_path(root: Path, table: str, part: int) -> Path:
     return root / ANALYSIS_FOLDER / table / f"{part_name(part)}.parquet"
 
 
+def part_of(path: Path) -> int | None:
+    """The block whose record or table ``path`` is, by its name and folder; None for any other file."""
+    found = re.fullmatch(r"part-([0-9]+)\.(json|parquet)", path.name)
+    if found is None or path.stem != part_name(int(found[1])):
+        return None
+    return int(found[1]) if (found[2] == "json") == (path.parent.name == ANALYSIS_FOLDER) else None
+
+
+def parts_in(folder: Path) -> list[int]:
+    """The blocks that have a file in one of the :func:`analysis_folders`, ascending."""
+    return sorted(part for name in file_names(folder) if (part := part_of(folder / name)) is not None)
+
+
 def analysed_parts(root: Path) -> list[int]:
     """The blocks that have a record, ascending. Those without a ledger fragment are not committed."""
-    stems = (name.removesuffix(".json") for name in file_names(root / ANALYSIS_FOLDER) if name.endswith(".json"))
-    numbers = (stem.removeprefix("part-") for stem in stems if stem.startswith("part-"))
-    return sorted(int(number) for number in numbers if number.isdecimal())
+    return parts_in(root / ANALYSIS_FOLDER)
 
 
 def analysis_folders(root: Path) -> list[Path]:
     """The folder of the records, then that of each table; none if the dataset has no analysis."""
     folder = root / ANALYSIS_FOLDER
     names = sorted(file_names(folder))
-    return [folder, *(folder / name for name in names if "." not in name)] if names else []
+    return [folder, *(folder / name for name in names if re.match(_TABLE_NAME, name))] if names else []
 
 
 def remove_analysis(root: Path, part: int) -> None:
     """Delete the analysis of block ``part``, the record first, if there is one."""
-    for folder in analysis_folders(root):
-        path = record_path(root, part) if folder.name == ANALYSIS_FOLDER else table_path(root, folder.name, part)
-        path.unlink(missing_ok=True)
+    if folders := analysis_folders(root):
+        record_path(root, part).unlink(missing_ok=True)
+        _remove_tables(root, part, [folder.name for folder in folders[1:]])
+
+
+def _remove_tables(root: Path, part: int, names: Iterable[str]) -> None:
+    for name in names:
+        with suppress(NotADirectoryError):  # somebody's file, not a table's folder
+            table_path(root, name, part).unlink(missing_ok=True)
 
 
 def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: bytes) -> None:
@@ -80,17 +101,28 @@ def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: byt
             if name not in writers:
                 buffers[name] = pa.BufferOutputStream()
                 writers[name] = _writer(buffers[name], rows.schema)
-            writers[name].write_table(rows)
+            if len(rows):
+                writers[name].write_table(rows)
     hashes = {}
     for name, writer in sorted(writers.items()):
         writer.close()
-        data, path = buffers.pop(name).getvalue().to_pybytes(), table_path(root, name, part)
-        make_folder(path.parent)
-        write_atomic(path, data)
-        hashes[name] = _sha256(data)
+        hashes[name] = _write_table(root, name, part, buffers.pop(name))
+    # An earlier attempt at this block may have written other tables.
+    _remove_tables(root, part, {folder.name for folder in analysis_folders(root)[1:]} - hashes.keys())
+    _write_record(root, part, hashes, _sha256(fragment))
+
+
+def _write_table(root: Path, name: str, part: int, buffer: pa.BufferOutputStream) -> str:
+    """Returns the file's sha256."""
+    data, path = buffer.getvalue().to_pybytes(), table_path(root, name, part)
+    make_folder(path.parent)
+    write_atomic(path, data)
+    return _sha256(data)
+
+
+def _write_record(root: Path, part: int, tables: Mapping[str, str], ledger: str) -> None:
     make_folder(root / ANALYSIS_FOLDER)
-    record = AnalysisRecord(version=VERSION, ledger=_sha256(fragment), tables=hashes)
-    write_atomic(record_path(root, part), record.to_bytes())
+    write_atomic(record_path(root, part), AnalysisRecord(version=VERSION, ledger=ledger, tables=tables).to_bytes())
 
 
 def _writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWriter:
@@ -106,6 +138,47 @@ def _writer(sink: pa.BufferOutputStream, schema: pa.Schema) -> pq.ParquetWriter:
     )
 
 
+def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRecord:
+    """The record of block ``part``. Raises :class:`AnalysisError` unless it is whole, and was written for this block.
+
+    ``ledger`` is the sha256 of the block's ledger fragment, if that is known. Otherwise the fragment is read.
+    """
+    path, remedy = record_path(root, part), _remedy(part)
+    data = _read(path, part)
+    try:
+        record = AnalysisRecord.from_bytes(data, path, remedy)
+    except UserError as error:
+        raise AnalysisError(str(error)) from None
+    if record.version != VERSION:
+        raise AnalysisError(
+            f"{path} has version {record.version}, but this Faceloom reads version {VERSION}; upgrade it, or {remedy}"
+        )
+    if record.ledger != (ledger or _sha256(_read(ledger_path(root, part), part))):
+        raise AnalysisError(
+            f"{path} was written for another ledger than {ledger_path(root, part)}: it belongs to another dataset or "
+            f"block, or an older Faceloom has taken clips down; {remedy}"
+        )
+    return record
+
+
+def read_table(root: Path, name: str, part: int, record: AnalysisRecord) -> bytes:
+    """The bytes of a table that ``record`` lists. Raises :class:`AnalysisError` if they are missing or differ."""
+    path = table_path(root, name, part)
+    if _sha256(data := _read(path, part)) != record.tables[name]:
+        raise AnalysisError(f"{path} is not the file that its record lists (its sha256 differs); {_remedy(part)}")
+    return data
+
+
+def check_export_table(root: Path, part: int) -> None:
+    """Raise :class:`AnalysisError` unless the :data:`EXPORT_TABLE` of a block can be read and its pages are intact."""
+    path = table_path(root, EXPORT_TABLE, part)
+    data = _read(path, part)
+    try:
+        pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read(use_threads=False)
+    except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
+        raise AnalysisError(f"{path} is damaged ({error}); delete it: the dataset works without it") from None
+
+
 class BlockAnalysis:
     """The analysis of block ``part`` of the dataset ``root``, in memory as it is stored, with every byte checked.
 
@@ -113,21 +186,11 @@ class BlockAnalysis:
     """
 
     def __init__(self, root: Path, part: int) -> None:
-        path = record_path(root, part)
-        try:
-            self.record = AnalysisRecord.from_bytes(_read(path), path, REMEDY)
-        except UserError as error:
-            raise AnalysisError(str(error)) from None
-        if self.record.version != VERSION:
-            raise AnalysisError(f"{path} has version {self.record.version}, but this Faceloom reads version {VERSION}")
-        if _sha256(_read(ledger_path(root, part))) != self.record.ledger:
-            raise AnalysisError(f"{path} was written for another ledger than {ledger_path(root, part)}; {REMEDY}")
+        self.record, self._part = read_record(root, part), part
         self._files: dict[str, pq.ParquetFile] = {}
         self._groups: dict[str, dict[str, list[int]]] = {}
-        for name, sha256 in self.record.tables.items():
-            table = table_path(root, name, part)
-            if _sha256(data := _read(table)) != sha256:
-                raise AnalysisError(f"{table} is not the file that {path} lists (its sha256 differs); {REMEDY}")
+        for name in self.record.tables:
+            data = read_table(root, name, part, self.record)
             file = self._files[name] = pq.ParquetFile(pa.BufferReader(data))
             for group in range(file.num_row_groups):
                 clip_id = file.read_row_group(group, ["clip_id"], use_threads=False)["clip_id"][0].as_py()
@@ -143,12 +206,48 @@ class BlockAnalysis:
         groups = self._groups.get(clip_id, {})
         return {name: self._files[name].read_row_groups(own, use_threads=False) for name, own in groups.items()}
 
+    def stored_bytes(self, clip_id: str) -> int:
+        """The bytes that the rows of one clip take in the files."""
+        own = self._groups.get(clip_id, {})
+        groups = (self._files[name].metadata.row_group(group) for name in own for group in own[name])
+        return sum(group.column(at).total_compressed_size for group in groups for at in range(group.num_columns))
 
-def _read(path: Path) -> bytes:
+    def write_without(self, clip_ids: Collection[str], out: Path, fragment: bytes | None) -> None:
+        """Write into the dataset ``out`` the tables that lose rows of these clips, and the record.
+
+        ``fragment`` has the new bytes of the block's ledger fragment, if it changes. A table that loses all its rows is
+        written without any, because a replacement of files cannot delete one.
+        """
+        hashes = dict(self.record.tables)
+        for name, file in self._files.items():
+            gone = {group for clip_id in clip_ids for group in self._groups.get(clip_id, {}).get(name, ())}
+            if not gone:
+                continue
+            buffer = pa.BufferOutputStream()
+            with _writer(buffer, file.schema_arrow) as writer:
+                for group in sorted(set(range(file.num_row_groups)) - gone):
+                    writer.write_table(file.read_row_group(group, use_threads=False))
+            hashes[name] = _write_table(out, name, self._part, buffer)
+        _write_record(out, self._part, hashes, self.record.ledger if fragment is None else _sha256(fragment))
+
+
+def _read(path: Path, part: int) -> bytes:
     try:
         return read_bytes(path)
+    except FileNotFoundError:
+        what = "is missing"
     except OSError as error:
-        raise AnalysisError(f"{path} cannot be read ({error.strerror or error}); restore it, or {REMEDY}") from None
+        what = f"cannot be read ({error.strerror or error})"
+    except UserError as error:  # of a remote storage
+        what = f"cannot be read ({error})"
+    raise AnalysisError(f"{path} {what}; restore it, or {_remedy(part)}")
+
+
+def _remedy(part: int) -> str:
+    stem = part_name(part)
+    return (
+        f"delete {ANALYSIS_FOLDER}/{stem}.json and {ANALYSIS_FOLDER}/*/{stem}.parquet: the dataset works without them"
+    )
 
 
 def _sha256(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""How large a dataset is: its shards, samples and bytes, by layer and by field."""
+"""How large a dataset is: its shards, samples and bytes, by layer and by field, and its stored analysis."""
 
 import statistics
 from collections.abc import Iterator, Sequence
@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import parquet_source
+from faceloom.shards._format.analysis import analysis_folders, part_of, parts_in
+from faceloom.shards._format.storage import file_sizes, parquet_source
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
@@ -46,6 +47,26 @@ class LayerStats:
     shard_samples_median: float
     shard_samples_max: int
     fields: tuple[FieldStats, ...]
+
+
+@dataclass(frozen=True)
+class AnalysisStats:
+    """The stored analysis: how many ``blocks`` have one, and the bytes of each table's files."""
+
+    blocks: int
+    tables: dict[str, int]
+
+
+def analysis_stats(dataset: Path) -> AnalysisStats | None:
+    """None if the dataset has no analysis. Only lists files."""
+    folders = analysis_folders(dataset)
+    if not folders or not (parts := set(parts_in(folders[0]))):
+        return None
+    sizes = {
+        folder.name: sum(size for name, size in file_sizes(folder).items() if part_of(folder / name) in parts)
+        for folder in folders[1:]
+    }
+    return AnalysisStats(len(parts), {name: size for name, size in sizes.items() if size})
 
 
 def stats(dataset: Path) -> list[LayerStats]:

@@ -2,7 +2,8 @@
 
 import json
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
@@ -31,6 +32,7 @@ from faceloom.shards._format.storage import (
 )
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_tracks
+from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -54,17 +56,47 @@ _OF_BLOCK = (SHARD_FOLDER, LEDGER_FOLDER, SIGNATURE_FOLDER, CAPTIONS_FOLDER, _TE
 _TABLE = re.compile(r"part-\d+\.parquet")
 
 
-def remove_clips(root: Path, rows: pa.Table, receipt: Receipt) -> Receipt:
+def remove_clips(root: Path, rows: pa.Table, receipt: Receipt, analysed: ByBlock | None = None) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
     ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
+    ``analysed`` are the clips that lose their stored analysis; by default, those of ``rows``.
     No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
 
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
     _remove_uncommitted(root)
+    with _explained(root):
+        return _Removal(root, rows).carry_out(receipt, clips_by_block(rows) if analysed is None else analysed)
+
+
+def remove_analysed(root: Path, analysed: ByBlock, receipt: Receipt) -> Receipt:
+    """Like :func:`remove_clips`, for a dataset that loses only the analysis of some clips. Its record stays as it is."""
+    record = DatasetRecord.load(root)
+    with _explained(root):
+        prepare_without(root, root / NEXT_FOLDER, analysed)
+        return _replace(root, record, record, receipt)
+
+
+def _replace(root: Path, record: DatasetRecord, new: DatasetRecord, receipt: Receipt) -> Receipt:
+    """Put the prepared files in place, with the ``new`` record and the receipt. Returns the receipt, which lists them."""
+    prepared = root / NEXT_FOLDER
+    make_folder(prepared)
+    new.save(prepared)
+    names = ("/".join(path.parts[len(prepared.parts) :]) for path in files_below(prepared))
+    receipt = receipt.model_copy(update={"files": tuple(sorted(names))})
+    write_receipt(prepared, receipt)
+    # From here on, the dataset is the new one.
+    record.model_copy(update={"has_next": True}).save(root)
+    put_in_place(root, RECORD_NAME)
+    discard_prepared(root)
+    return receipt
+
+
+@contextmanager
+def _explained(root: Path) -> Iterator[None]:
     try:
-        return _Removal(root, rows).carry_out(receipt)
+        yield
     except DamageError as error:
         raise UserError(
             f"{error}; nothing was changed; to see what else is damaged, run: faceloom verify {root}"
@@ -80,8 +112,11 @@ def remove_strays(root: Path) -> None:
     """Delete what belongs to no row of the ledger, and so cannot be told from what is taken down.
 
     Interrupted runs leave such files. Released versions also wrote captions of clips that were taken down meanwhile.
+    An analysis that cannot be trusted goes, too.
     """
     _remove_uncommitted(root)
+    with _explained(root):
+        remove_untrusted(root)
     for name in filter(_TABLE.fullmatch, file_names(root / CAPTIONS_FOLDER) & file_names(root / LEDGER_FOLDER)):
         path = root / CAPTIONS_FOLDER / name
         clips = pq.read_table(parquet_source(root / LEDGER_FOLDER / name), columns=["clip_id"])["clip_id"]
@@ -144,7 +179,7 @@ class _Removal:
         self._in_work = self._record.in_work(root)
         """Differs from the record while clips are being added."""
 
-    def carry_out(self, receipt: Receipt) -> Receipt:
+    def carry_out(self, receipt: Receipt, analysed: ByBlock) -> Receipt:
         record = self._record
         parts = sorted(set(self._rows["part"].to_pylist()))
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
@@ -177,20 +212,8 @@ class _Removal:
         self._write_beside()
         remove_rows(self._root, self._next, self._gone)
         self._write_logs()
-        make_folder(self._next)
-        new.save(self._next)
-        receipt = receipt.model_copy(update={"files": self._prepared()})
-        write_receipt(self._next, receipt)
-        # From here on, the dataset is the new one.
-        record.model_copy(update={"has_next": True}).save(self._root)
-        put_in_place(self._root, RECORD_NAME)
-        discard_prepared(self._root)
-        return receipt
-
-    def _prepared(self) -> tuple[str, ...]:
-        """The names of the prepared files in the dataset."""
-        before = len(self._next.parts)
-        return tuple(sorted("/".join(path.parts[before:]) for path in files_below(self._next)))
+        prepare_without(self._root, self._next, analysed)
+        return _replace(self._root, record, new, receipt)
 
     def _write_part(self, part: int, name: str, record: DatasetRecord | LayerRecord, changed: _Changed) -> None:
         """Prepare a part of a layer without the removed clips, if it has any: its ledger fragment and, if need be, tar."""

@@ -11,8 +11,9 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from logging import getLogger
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.receipts import (
@@ -32,6 +34,7 @@ from faceloom.shards._format.receipts import (
     KeptOut,
     Receipt,
     file_key,
+    kept_out,
     key_of,
     read_receipts,
     write_receipt,
@@ -39,8 +42,9 @@ from faceloom.shards._format.receipts import (
 from faceloom.shards._format.replacing import discard_prepared
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import track_of
+from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
 from faceloom.shards._removing.people_shown import Track, tracks_in
-from faceloom.shards._removing.removal import remove_clips, remove_strays, rename_groups
+from faceloom.shards._removing.removal import remove_analysed, remove_clips, remove_strays, rename_groups
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.relations import SCHEMA as RELATIONS
 from faceloom.shards.relations import clip_of, find_relations, read_relations, related
@@ -93,6 +97,8 @@ class Found:
     """The tracks with samples, also those that stay, of the sources that were named or that lose a track."""
     shares_audio: bool = False
     """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
+    analysed: ByBlock = field(default_factory=dict)
+    """The clips that lose their stored analysis, also those that stay."""
 
     def loses(self, track: Track) -> bool:
         """Whether ``track`` is to be removed."""
@@ -114,6 +120,11 @@ class Found:
         return len(self.rows.filter(pa.array(_kept(self.rows)))["part"].unique())
 
     @property
+    def analysed_clips(self) -> int:
+        """Number of clips that lose their stored analysis."""
+        return sum(map(len, self.analysed.values()))
+
+    @property
     def sources(self) -> "list[FoundSource]":
         """What is to be removed of each source."""
         rows = self.rows
@@ -132,6 +143,7 @@ class Found:
             "clips": self.clips,
             "samples": self.samples,
             "shards": self.shards,
+            "analysed_clips": self.analysed_clips,
             "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
             "tracks": [
@@ -217,16 +229,21 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
+    keys = chosen.keys(request) | {key for receipt in done for key in receipt.keys}
     found = []
     for number, root in enumerate(roots):
         own = pc.field("root") == number
         listed = named.filter(own)
         sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
         tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
-        found.append(Found(root, rows.filter(own), len(others.filter(own)), tracks, bool(len(beside.filter(own)))))
-    return Findings(
-        request, tuple(found), chosen.keys(request) | {key for receipt in done for key in receipt.keys}, done
-    )
+        analysed: ByBlock = {}
+        if analysed_parts(root):
+            # Earlier takedowns count, too: older versions have left the analysis as it was.
+            losing = chosen.of_losing_sources(keys | kept_out(root).keys)
+            analysed = with_analysis(root, clips_by_block(losing.filter(own)))
+        shares_audio = bool(len(beside.filter(own)))
+        found.append(Found(root, rows.filter(own), len(others.filter(own)), tracks, shares_audio, analysed))
+    return Findings(request, tuple(found), keys, done)
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
@@ -254,7 +271,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         )
         remove_strays(each.root)
         if len(each.rows):
-            receipt = remove_clips(each.root, each.rows, receipt)
+            receipt = remove_clips(each.root, each.rows, receipt, each.analysed)
+        elif each.analysed:
+            receipt = remove_analysed(each.root, each.analysed, receipt)
         elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
             write_receipt(each.root, receipt)
         else:
@@ -382,6 +401,17 @@ class _Choice:
         """The rows of the samples that stay in sources from which a person goes."""
         losing = self._same_bytes((self.why != "") & (self.why != "licence"))
         return self._ledger.filter(pa.array(losing & (self.why == "") & _kept(self._ledger)))
+
+    def of_losing_sources(self, keys: frozenset[str]) -> pa.Table:
+        """All rows of the files that lose any row, or have lost one by ``keys``, and of files with the same bytes."""
+        losing = self.why != ""
+        for column, key in (
+            (self._ledger["path"], file_key),
+            (_qualified(self._ledger, "source_key"), partial(key_of, "closed")),
+        ):
+            names = [name for name in column.unique().drop_null().to_pylist() if key(name) in keys]
+            losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
+        return self._ledger.filter(pa.array(self._same_bytes(losing)))
 
     def _single_tracks(self) -> npt.NDArray[np.bool_]:
         """The rows that go for their track, not for their clip. Those that went before have their keys already."""

@@ -20,6 +20,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.shards._format import replacing
 from faceloom.shards._format.receipts import kept_out, read_receipts
+from faceloom.shards._format.stats import analysis_stats
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._removing import removal, takedown
 from faceloom.shards._removing.takedown import Request, find, reserved, take_down
@@ -35,6 +36,7 @@ from tests.archives import unpack
 from tests.conftest import Run
 from tests.curation.ledgers import write_whole_dataset
 from tests.s3 import Endpoint
+from tests.shards.analysed import add_analysis
 from tests.shards.layered import add_latents
 
 ANNA = Request(persons=("anna",))
@@ -53,6 +55,7 @@ def make(root: Path, *blocks: Sequence[Decision], latents: bool = True) -> Path:
     (root / "telemetry" / "curate.jsonl").write_text(
         "".join(json.dumps({"clip": each.clip.source_key, "message": "?"}) + "\n" for block in blocks for each in block)
     )
+    add_analysis(root)
     return add_latents(root) if latents else root
 
 
@@ -220,9 +223,14 @@ def _dying(step: int, work: Callable[[], Any]) -> bool:
 
             return call
 
-        from faceloom.shards._format import record, stored_layer
+        from faceloom.shards._format import analysis, record, stored_layer
 
-        writers = (removal, "write_atomic"), (record, "write_atomic"), (stored_layer, "write_table")
+        writers = (
+            (removal, "write_atomic"),
+            (record, "write_atomic"),
+            (analysis, "write_atomic"),
+            (stored_layer, "write_table"),
+        )
         try:
             for module, name in (*writers, (replacing, "move_file")):
                 setattr(module, name, until_dead(getattr(module, name)))
@@ -256,7 +264,7 @@ def test_killed_at_any_moment_it_leaves_whole_datasets_and_ends_the_same(
         shutil.rmtree(root)
         if not killed:
             break
-        step += 4  # each moment was tried once; a few of them take a quarter of the time
+        step += 5  # each moment was tried once; a few of them take a fifth of the time
     assert seen == {True, False}
     assert step > 10
 
@@ -284,6 +292,14 @@ def test_a_dataset_behind_a_url_ends_as_one_in_a_folder(
     take([remote])
     assert verify(remote) == []
     assert s3.objects("set/") == {str(p.relative_to(local)): p.read_bytes() for p in local.rglob("*") if p.is_file()}
+    assert analysis_stats(remote) == analysis_stats(local)
+    client.put_object(Bucket="footage", Key="set/analysis/census/part-00001.parquet", Body=b"PAR1")
+    client.delete_object(Bucket="footage", Key="set/analysis/tracks/part-00001.parquet")
+    assert [problem.file for problem in verify(remote)] == [
+        f"analysis/{name}/part-00001.parquet" for name in ("census", "tracks")
+    ]
+    removal.remove_strays(remote)
+    assert not [name for name in s3.objects("set/analysis/") if "part-00001" in name]
 
 
 def test_a_run_at_work_is_not_disturbed(one: Path) -> None:

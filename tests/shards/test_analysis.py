@@ -1,0 +1,220 @@
+"""The stored analysis is verified, sized and taken down with its dataset."""
+
+import json
+import shutil
+from dataclasses import replace
+from hashlib import sha256
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.shards._format.analysis import BlockAnalysis, record_path, table_path, write_analysis
+from faceloom.shards._format.receipts import read_receipts
+from faceloom.shards._format.storage import write_table
+from faceloom.shards._removing.takedown import Request
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.repack import repack
+from faceloom.shards.verify import verify
+from tests.curation.ledgers import write_whole_dataset
+from tests.shards import test_several_people as several
+from tests.shards.analysed import add_analysis, analysed_clips, tables_of
+from tests.shards.test_takedown import decision, files, take
+
+RECORD, CENSUS, TRACKS = (
+    f"analysis/{name}" for name in ("part-00001.json", "census/part-00001.parquet", "tracks/part-00001.parquet")
+)
+
+
+def span(name, t0_s, person=None, **fields):
+    return Decision(
+        Clip("set", name, f"/{name}", t0_s, t0_s + 9, person_id=person, **fields), Rejected("too_short", 1.0, 3.0)
+    )
+
+
+# Anna is named in block 0 only. Block 1 has more of her video, and block 2 a file with the same bytes.
+BLOCKS = [
+    [span("talk.mp4", 0, "anna"), decision("b")],
+    [decision("c"), span("talk.mp4", 10, "bob")],
+    [span("copy.mp4", 20, "bob", duplicate_of="talk.mp4"), span("talk.mp4", 30)],
+    [decision("d"), decision("e")],
+]
+OTHERS = {decision(name).clip.clip_id for name in "bcde"}
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    root = tmp_path_factory.mktemp("analysed") / "set"
+    write_whole_dataset(root, BLOCKS)
+    return add_analysis(root)
+
+
+@pytest.fixture
+def root(built, tmp_path):
+    return shutil.copytree(built, tmp_path / "set")
+
+
+def flip(path):
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2] ^= 1
+    path.write_bytes(data)
+
+
+def copy(source, target):
+    def change(root):
+        (root / target).parent.mkdir(exist_ok=True)
+        shutil.copy(root / source, root / target)
+
+    return change
+
+
+def of_another_dataset(root):
+    write_analysis(root, 1, [tables_of(BLOCKS[0][0].clip.clip_id)], b"another ledger")
+
+
+ANNAS = "analysis/census/part-00000.parquet"
+TEMPORARY = "analysis/census/.part-00001.parquet.0a1b2c3d.faceloom-tmp"
+DAMAGE = {
+    "flipped table": (lambda root: flip(root / CENSUS), [CENSUS], "sha256 differs"),
+    "truncated table": (lambda root: (root / TRACKS).write_bytes(b"PAR1"), [TRACKS], "sha256 differs"),
+    "missing table": (lambda root: (root / CENSUS).unlink(), [CENSUS], "is missing"),
+    "flipped record": (lambda root: flip(root / RECORD), [RECORD], "part-00001.json"),
+    "missing record": (lambda root: (root / RECORD).unlink(), [CENSUS, TRACKS], "no record"),
+    "another block's record": (copy("analysis/part-00000.json", RECORD), [RECORD], "another ledger"),
+    "another block's table": (copy(ANNAS, name := "analysis/census/part-00003.parquet"), [name], "sha256 differs"),
+    "another dataset's": (of_another_dataset, [RECORD], "another ledger"),
+    "unlisted table": (copy(ANNAS, name := "analysis/faces/part-00003.parquet"), [name], "no record"),
+    "uncommitted": (copy(ANNAS, name := "analysis/census/part-00004.parquet"), [name], "no ledger fragment"),
+    "temporary": (copy(ANNAS, TEMPORARY), [TEMPORARY], "interrupted write"),
+}
+
+
+@pytest.mark.parametrize(("damage", "named", "why"), DAMAGE.values(), ids=DAMAGE)
+def test_damage_is_named_by_verify_and_hides_nobody_from_a_takedown(root, damage, named, why):
+    damage(root)
+    problems = verify(root)
+    assert [problem.file for problem in problems] == named
+    assert all(why in problem.message and "delete" in problem.message for problem in problems)
+    take([root])
+    assert verify(root) == []
+    assert OTHERS >= analysed_clips(root) >= {decision("b").clip.clip_id}
+    assert not (root / TEMPORARY).exists()
+
+
+def test_verify_says_what_it_checked_and_its_remedy_leaves_a_whole_dataset(root, run):
+    assert "intact, including the stored analysis of 4 blocks" in run("verify", root)[1]
+    flip(root / CENSUS)
+    code, told, _ = run("verify", root)
+    assert code == 1
+    for pattern in told.partition("; delete ")[2].partition(":")[0].split(" and "):
+        for path in root.glob(pattern):
+            path.unlink()
+    assert "intact, including the stored analysis of 3 blocks" in run("verify", root)[1]
+    shutil.rmtree(root / "analysis")
+    assert run("verify", root)[1].endswith("every file is intact\n")
+
+
+def test_the_checksums_of_an_export_need_no_record_and_go_with_their_clips(root):
+    write_analysis(root, 2, [tables_of("other")], ledger_path(root, 2).read_bytes())  # so that block 2 loses nothing
+    for part in range(4):
+        write_table(
+            table_path(root, "export", part), pa.table({"sha256": [sha256(bytes(n)).hexdigest() for n in range(99)]})
+        )
+    assert verify(root) == []
+    flip(table_path(root, "export", 2))
+    assert [problem.file for problem in verify(root)] == ["analysis/export/part-00002.parquet"]
+    take([root])
+    assert [path.name for path in (root / "analysis/export").iterdir()] == ["part-00003.parquet"]
+
+
+def test_a_damaged_ledger_is_not_blamed_on_the_analysis(root):
+    flip(ledger_path(root, 1))
+    assert {problem.file for problem in verify(root)} == {"ledger/part-00001.parquet"}
+
+
+def test_files_of_others_are_named_but_not_deleted(root):
+    names = ["analysis/notes", "analysis/part-1.json", "analysis/census/part-00001.json"]
+    for name in names:
+        (root / name).write_text("mine")
+    flip(root / RECORD)
+    take([root])
+    assert [problem.file for problem in verify(root)] == names
+
+
+def test_a_block_that_is_written_again_keeps_no_table_of_before(root):
+    write_analysis(root, 1, [{"census": tables_of("c")["census"]}], ledger_path(root, 1).read_bytes())
+    assert not (root / TRACKS).exists()
+    assert verify(root) == []
+
+
+def test_a_source_that_loses_a_row_loses_its_analysis_in_every_block(root, run):
+    before = files(root)
+    told = run("takedown", root, "--person", "anna", "--plan")[1]
+    assert "also covers the stored analysis of 4 clips" in told
+    assert files(root) == before
+
+    take([root])
+
+    assert verify(root) == []
+    assert analysed_clips(root) == OTHERS
+    for part, name in enumerate("bc"):
+        clip_id = decision(name).clip.clip_id
+        kept = BlockAnalysis(root, part).of_clip(clip_id)
+        assert kept == tables_of(clip_id)
+        assert kept["census"].schema.metadata == {b"revision": b"1"}
+    changed = {name for name, digest in files(root).items() if before.get(name) != digest}
+    (receipt,) = read_receipts(root)
+    assert changed >= {RECORD, CENSUS, TRACKS}
+    assert {name for name in changed if name.startswith("analysis")} <= set(receipt.files)
+    assert not [name for name in changed if "part-00003" in name or name == "ledger/part-00001.parquet"]
+    assert take([root]) == {}
+
+
+@pytest.mark.parametrize("request_", [Request(), Request(sources=("e.mp4",))])
+def test_the_next_takedown_removes_what_an_older_version_has_left(root, tmp_path, request_):
+    (root / "analysis").rename(tmp_path / "unseen")
+    take([root])
+    (tmp_path / "unseen").rename(root / "analysis")
+    assert [problem.file for problem in verify(root)] == ["analysis/part-00000.json"]
+    take([root], request_)
+    assert verify(root) == []
+    assert not record_path(root, 0).exists()
+    assert analysed_clips(root) == {decision(name).clip.clip_id for name in ("cd" if request_ else "cde")}
+
+
+def test_a_track_takes_the_analysis_of_its_source_from_all_datasets_that_are_named(tmp_path):
+    talk, other = several.show("talk.mp4"), several.show("other.mp4")
+    first = add_analysis(several.make(tmp_path / "first", talk, other))
+    second = tmp_path / "second"  # with other clips of that video, which has moved
+    write_whole_dataset(
+        second, [[replace(moved := span("talk.mp4", 1), clip=replace(moved.clip, path="/new.mp4")), decision("b")]]
+    )
+    record = (add_analysis(second) / "dataset.json").read_bytes()
+    request = Request(tracks=(talk[0].track,))
+    take([first], request)  # as if it was killed before it came to the second
+    take([first, second], request)
+    assert [verify(first), verify(second)] == [[], []]
+    assert [analysed_clips(first), analysed_clips(second)] == [{other[0].clip.clip_id}, {decision("b").clip.clip_id}]
+    assert (second / "dataset.json").read_bytes() == record
+    assert "analysis/tracks/part-00000.parquet" in read_receipts(second)[0].files
+
+
+def test_stats_have_its_size_and_a_repacked_dataset_has_none(root, tmp_path, run):
+    sizes = {
+        name: sum(table_path(root, name, part).stat().st_size for part in range(4)) for name in ("census", "tracks")
+    }
+    (base,) = json.loads(run("shards", "stats", root, "--json")[1])
+    assert base["analysis"] == {"blocks": 4, "tables": sizes}
+    assert f"analysis: {sum(sizes.values()) / 1e6:.1f} MB for 4 of 4 blocks" in run("shards", "stats", root)[1]
+    repack(root, tmp_path / "new", 4)
+    assert verify(tmp_path / "new") == []
+    assert "analysis" not in json.loads(run("shards", "stats", tmp_path / "new", "--json")[1])[0]
+
+
+def test_the_bytes_of_the_clips_are_all_of_the_files_but_their_footers(built):
+    block, paths = BlockAnalysis(built, 1), [built / CENSUS, built / TRACKS]
+    bodies = sum(path.stat().st_size - pq.read_metadata(path).serialized_size - 12 for path in paths)
+    assert sum(map(block.stored_bytes, block.clip_ids)) == bodies
