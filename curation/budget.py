@@ -16,6 +16,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import _NO_LIMIT, SAMPLE_MIB, CurationPlan, prepare
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._format.analysis import BlockAnalysis, analysed_parts
 from faceloom.shards._format.storage import remove_folder
 from faceloom.shards.dataset import TRIAL_FOLDER
 from faceloom.shards.plan import permutation
@@ -101,6 +102,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
             trial = prepare(plan.config.model_copy(update={"run": run}), manifest, out, None, plan.all_statistics)
             decide(trial)
         costs = np.array(ask(out, _MEASURED).rows, np.float64)
+        analysed = _analysis_bytes(out, len(chosen))
     finally:
         remove_folder(out)
     most = _most_samples(plan.config)
@@ -108,6 +110,8 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         estimate(column, clips, largest)
         for column, largest in zip(costs.T, (most, None, None, most and most * SAMPLE_MIB * 2**20), strict=True)
     )
+    if analysed.any():  # apart from the samples, so that a trial without any still says how large those may be
+        stored = _plus(stored, estimate(analysed, clips, None))
     gpus = run.flow.gpus
     return Budget(
         clips=clips,
@@ -117,6 +121,13 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         gpu_hours=_times(flow_s, gpus / 3600) if gpus else None,
         storage_gb=_times(stored, 1e-9),
     )
+
+
+def _analysis_bytes(trial: Path, clips: int) -> npt.NDArray[np.float64]:
+    """The bytes of the stored analysis of each of the ``clips`` of a trial, in any order."""
+    blocks = (BlockAnalysis(trial, part) for part in analysed_parts(trial))
+    sizes = [block.stored_bytes(clip_id) for block in blocks for clip_id in block.clip_ids]
+    return np.array([*sizes, *[0] * (clips - len(sizes))], np.float64)
 
 
 def _most_samples(config: CurationConfig) -> int | None:
@@ -149,6 +160,11 @@ def estimate(values: npt.NDArray[np.float64], clips: int, largest: float | None)
     spread = (np.quantile(means, [_OUTSIDE / 2, 1 - _OUTSIDE / 2]) - values.mean()) * np.sqrt(1 - drawn / clips)
     low, high = clips * (values.mean() + spread)
     return Estimate(float(clips * values.mean()), float(max(low, values.sum())), float(high))
+
+
+def _plus(one: Estimate, other: Estimate) -> Estimate:
+    high = None if one.high is None or other.high is None else one.high + other.high
+    return Estimate(one.value + other.value, one.low + other.low, high)
 
 
 def _times(estimate: Estimate, factor: float) -> Estimate:

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import numpy as np
+import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation import budget
@@ -20,6 +21,7 @@ from faceloom.shards.schema import BASE_LAYER, encode_field
 from tests.conftest import Run
 from tests.curation.datasets import blank_sample
 from tests.curation.ledgers import _FILES
+from tests.shards.analysed import add_analysis
 
 SETTINGS = CurationConfig.model_validate({"run": {"block_clips": 8, "flow": {"gpus": 0.5}}})
 
@@ -67,6 +69,18 @@ def test_of_all_clips_the_cost_is_known_exactly(tmp_path: Path) -> None:
     assert found.gpu_hours.value == pytest.approx((4 * 1 + 2 * 3) * 0.5 / 3600)
     assert found.storage_gb.value * 1e9 == pytest.approx(size[0], abs=2048)  # but for the end of the tar
     assert not (whole.out / "trial").exists()
+
+
+def test_the_storage_includes_the_analysis(tmp_path: Path) -> None:
+    whole, size = plan(tmp_path, 4), []
+
+    def decide_and_analyse(run: CurationPlan) -> None:
+        decide(run)
+        paths = add_analysis(run.out).glob("analysis/*/*.parquet")
+        size.extend(path.stat().st_size - pq.read_metadata(path).serialized_size - 12 for path in paths)  # no footers
+
+    with_analysis, without = (budget.budget(whole, 99, how).storage_gb.value for how in (decide_and_analyse, decide))
+    assert (with_analysis - without) * 1e9 == pytest.approx(sum(size))
 
 
 def test_a_sample_is_of_clips_that_are_left_and_always_the_same(tmp_path: Path) -> None:
