@@ -61,14 +61,16 @@ class Additions:
         return ManifestSummary.of(self.manifest.sha256, self.clips, block_clips, self.blocks_before)
 
 
-def additions(manifest: Manifest, limit: int | None, out: Path, before: ManifestSummary | None) -> Additions | None:
+def additions(
+    manifest: Manifest, limit: int | None, out: Path, before: ManifestSummary | None, taken_down: KeptOut | None = None
+) -> Additions | None:
     """What ``manifest`` adds to the dataset ``out``, made so far as ``before`` says; None if it is the one of ``before``.
 
     An unfinished run with an earlier manifest is given up: its blocks that are committed stay, and their clips are known.
-    What was taken down from ``out`` does not come back. Raises :class:`UserError` if the manifest has none of the clips that
-    the dataset has.
+    What was ``taken_down``, by default from ``out``, does not come back. Raises :class:`UserError` if the manifest has none
+    of the clips that the dataset has.
     """
-    taken_down = kept_out(out)
+    taken_down = taken_down or kept_out(out)
     if before is None:
         return _find(manifest, limit, out, _blocks(out), taken_down) if taken_down else None
     is_same = manifest.sha256 == before.sha256

@@ -50,7 +50,7 @@ from faceloom.landmarks.smirk_backend import load_smirk
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
 from faceloom.shards import relations
 from faceloom.shards._format import captions
-from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
@@ -148,10 +148,12 @@ def _prepare(
     *,
     earlier: CurationPlan | None = None,
     most_read: float = math.inf,
+    inherited: KeptOut | None = None,
 ) -> CurationPlan:
     """As :func:`prepare`. Lengths that an ``earlier`` plan has found are not read again.
 
-    A plan that is only shown may stop after the lengths of ``most_read`` clips.
+    A plan that is only shown may stop after the lengths of ``most_read`` clips. ``inherited`` was taken down from
+    another dataset, and stays out of this one, too.
     """
     manifest = open_manifest(manifest_path)
     _refuse_absent_footage(manifest)
@@ -167,10 +169,11 @@ def _prepare(
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     missing = to_fetch(weights(config))
+    taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     pieces = None
     if config.video.piece_s:
         known = merged(stored_lengths(out), *([earlier._pieces.lengths] if earlier and earlier._pieces else []))
-        pieces = cut(manifest, limit, config, known, kept_out(out), most_read)
+        pieces = cut(manifest, limit, config, known, taken_down, most_read)
         manifest, limit = pieces.manifest, limit and len(pieces.seconds)
     clips = manifest.count(limit)
     block = config.run.block_clips or (block_clips(clips) if before is None else before.manifest.block_clips)
@@ -187,13 +190,13 @@ def _prepare(
         config=decided,
         config_fingerprint=fingerprint(config=decided, fields=prints),
         fingerprints=prints,
-        licences=_licences(manifest, clips, out),
+        licences=_licences(manifest, clips, taken_down),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
     )
     _check_writable(out)
     if before is not None:
         _refuse_other_run(before, record, out)
-    added = additions(manifest, limit, out, None if before is None else before.manifest)
+    added = additions(manifest, limit, out, None if before is None else before.manifest, taken_down)
     if before is not None:
         record = _continued(before, record, added)
     elif added is not None:
@@ -485,13 +488,12 @@ def _refuse_clashes(config: CurationConfig) -> None:
         raise UserError(f"the added measures have {added} limits; at most {_MOST_OWN_RULES} are supported")
 
 
-def _licences(manifest: Manifest, clips: int, out: Path) -> tuple[str, ...]:
+def _licences(manifest: Manifest, clips: int, taken_down: KeptOut) -> tuple[str, ...]:
     found: set[str] = set()
     with pq.ParquetFile(manifest.file) as file:
         for batch in file.iter_batches(columns=["licence"]):
             found.update(batch["licence"].slice(0, clips).unique().to_pylist())
             clips -= min(clips, len(batch))
-    taken_down = kept_out(out)
     return tuple(sorted(licence for licence in found if not taken_down.has({"licence": licence})))
 
 

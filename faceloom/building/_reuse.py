@@ -1,18 +1,25 @@
 """``--reuse``: what a new build takes over from an earlier one, which is only read."""
 
+import shlex
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 
 from faceloom.curation._pieces import same_pieces
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest._unboxed import stays_out
+from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.receipts import kept_out, read_receipts, write_receipt
-from faceloom.shards._format.storage import file_names, make_folder
+from faceloom.shards._format.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
 from faceloom.storage.location import is_remote
+
+_READ_CLIPS = 4096
 
 
 @dataclass(frozen=True)
@@ -32,24 +39,61 @@ class EarlierBuild:
             raise UserError(f"--reuse {given} is this build itself; choose another --out")
         if _resolved(dataset) in _resolved(new).parents:
             raise UserError(f"--out lies in {dataset}, which is only read; choose another --out")
-        DatasetRecord.load(dataset)
+        # Not DatasetRecord.load, which would finish an interrupted takedown. Until then, its receipt may be missing.
+        path, remedy = dataset / RECORD_NAME, "restore it, or build without --reuse"
+        try:
+            record = DatasetRecord.from_bytes(read_bytes(path), path, remedy)
+        except OSError as error:
+            raise UserError(f"--reuse {given}: cannot read {path}: {error.strerror or error}; {remedy}") from None
+        if record.has_next:
+            raise UserError(
+                f"--reuse {given}: a takedown from it is not finished; finish it first: "
+                f"faceloom status {shlex.quote(str(dataset))}"
+            )
         return cls(dataset, new)
 
     def overrides(self, config: CurationConfig) -> list[str]:
         """What a new build with ``config`` must set so that its clips are those that were analysed."""
         return same_pieces(self.dataset, config) if analysed_parts(self.dataset) else []
 
-    def pass_on_takedowns(self) -> None:
-        """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` if it may have such clips."""
-        if kept_out(self.dataset).keys <= kept_out(self.new).keys:
-            return
-        if file_names(
-            self.new / LEDGER_FOLDER
-        ):  # the new build may have cut the person from a source that is closed now
+    def taken_down(self) -> KeptOut:
+        """What was taken down from the earlier dataset, and so stays out of the new one. Writes nothing.
+
+        Raises :class:`UserError` if the new one may have such clips already.
+        """
+        taken_down = kept_out(self.dataset)
+        missed = taken_down.keys - kept_out(self.new).keys
+        if missed and file_names(self.new / LEDGER_FOLDER):
+            command = shlex.join(["faceloom", "takedown", str(self.dataset), str(self.new)])
+            # A track is known by the id of its first sample, which another cut does not share.
+            tracks = "; a track has another id there, so name it again with --track" if _closes(missed) else ""
             raise UserError(
                 f"clips were taken down from {self.dataset} since {self.new} was begun; remove them there, too: "
-                f"faceloom takedown {self.dataset} {self.new}"
+                f"{command}{tracks}"
             )
+        return taken_down
+
+    def refuse_renamed(self, manifest: Path) -> None:
+        """Raise :class:`UserError` if ``manifest`` has a file that lost clips, under a name that the receipts do not know."""
+        if not (taken_down := kept_out(self.dataset)):
+            return
+        clips = chain.from_iterable(open_manifest(manifest).blocks(_READ_CLIPS))
+        let_in = [clip for clip in clips if file_key(clip.path) in taken_down.keys and not stays_out(clip, taken_down)]
+        if not let_in:
+            return
+        ledger = read_ledger(self.dataset, ["dataset", "source_key"])
+        known = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
+        for clip in let_in:
+            if (clip.dataset, clip.source_key) not in known:
+                raise UserError(
+                    f"clips of {clip.path} were taken down from {self.dataset}, but would come back as "
+                    f"{clip.dataset}/{clip.source_key}; give the footage as it was given to that build, or leave it out"
+                )
+
+    def pass_on_takedowns(self) -> None:
+        """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` like :meth:`taken_down`."""
+        if self.taken_down().keys <= kept_out(self.new).keys:
+            return
         make_folder(self.new)
         with writing(self.new, "build", "build"):
             for receipt in read_receipts(self.dataset):
@@ -61,14 +105,17 @@ class EarlierBuild:
         if not analysed_parts(self.dataset):
             notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
         if keys := kept_out(self.dataset).keys:
-            closed = any(key.startswith("closed:") for key in keys)
-            whole = "; a video from which one person was removed stays out as a whole" if closed else ""
+            whole = "; a video from which one person was removed stays out as a whole" if _closes(keys) else ""
             notes.append(f"what was taken down from {self.dataset} stays out of this build{whole}")
         return notes
 
     def index(self) -> Earlier:
         """Where the analysis of each clip is."""
         return Earlier.of(self.dataset)
+
+
+def _closes(keys: frozenset[str]) -> bool:
+    return any(key.startswith("closed:") for key in keys)
 
 
 def _resolved(path: Path) -> Path:

@@ -1,0 +1,85 @@
+"""``--reuse`` only reads the earlier build, and what was taken down from that stays out of the new one."""
+
+import shutil
+from unittest.mock import Mock
+
+import pytest
+from rich.console import Console
+
+from faceloom.building._request import Request
+from faceloom.building._reuse import EarlierBuild
+from faceloom.building._run import Build
+from faceloom.curation.budget import sample
+from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.errors import UserError
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._removing import removal, takedown
+from tests.curation.ledgers import write_whole_dataset
+from tests.shards.test_takedown import files, take
+
+ANNA = takedown.Request(sources=("anna.mp4",))
+
+
+@pytest.fixture
+def footage(tmp_path):
+    (folder := tmp_path / "videos" / "set").mkdir(parents=True)
+    for name in ("anna.mp4", "bob.mp4"):
+        (folder / name).write_text(name)
+    return folder
+
+
+@pytest.fixture
+def old(footage, tmp_path):
+    clips = [Clip("set", path.name, str(path)) for path in sorted(footage.iterdir())]
+    write_whole_dataset(tmp_path / "old/dataset", [[Decision(clip, Rejected("too_short", 1.0, 3.0)) for clip in clips]])
+    return tmp_path / "old/dataset"
+
+
+def would_be_sampled(footage, old, out):
+    build = Build(Request(footage, out, reuse=old.parent), Console(quiet=True))
+    with build._listed() as manifest:
+        return [clip.source_key for clip in sample(build._prepared(build._config, manifest), 9)[0]]
+
+
+def test_a_plan_and_a_sample_leave_out_what_was_taken_down_and_write_nothing(footage, old, tmp_path, run, monkeypatch):
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    assert would_be_sampled(footage, old, tmp_path / "new") == ["anna.mp4", "bob.mp4"]
+    take([old], ANNA)
+    before = files(tmp_path)
+    assert would_be_sampled(footage, old, tmp_path / "new") == ["bob.mp4"]
+    code, told, _ = run("build", footage, "--out", tmp_path / "new", "--reuse", old.parent, "--plan")
+    assert (code, "1 in 1 block" in told) == (0, True)
+    assert files(tmp_path) == before
+
+
+def test_a_file_that_was_taken_down_does_not_come_back_under_another_name(footage, old, tmp_path):
+    take([old], ANNA)
+    with pytest.raises(UserError, match=r"would come back as videos/set/anna\.mp4; give the footage as it was"):
+        would_be_sampled(footage.parent, old, tmp_path / "new")
+    (footage / "anna.mp4").unlink()
+    assert would_be_sampled(footage.parent, old, tmp_path / "new") == ["set/bob.mp4"]
+
+
+def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_path, run, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(removal, "put_in_place", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            take([old], ANNA)
+    before = files(old)
+    with pytest.raises(UserError, match="a takedown from it is not finished; finish it first: faceloom status"):
+        EarlierBuild.at(old.parent, tmp_path / "new")
+    assert files(old) == before
+    assert run("status", old)[0] == 0
+    EarlierBuild.at(old.parent, tmp_path / "new").pass_on_takedowns()
+    assert kept_out(tmp_path / "new").has({"dataset": "set", "source_key": "anna.mp4"})
+
+
+def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(old, tmp_path):
+    earlier = EarlierBuild.at(old, shutil.copytree(old, tmp_path / "new"))
+    take([old], ANNA)
+    with pytest.raises(UserError, match=f"remove them there, too: faceloom takedown {old} {earlier.new}$"):
+        earlier.taken_down()
+    take([old, earlier.new], takedown.Request())
+    assert earlier.taken_down() == kept_out(earlier.new)
