@@ -17,7 +17,7 @@ from typing import Any
 import cv2
 import numpy as np
 
-from faceloom._compat.steps.examine import FaceTools, Findings, examine, make_draft
+from faceloom.curation.steps.examine import FaceTools, Findings, examine, make_draft
 from faceloom.config import load
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.finish import FlowTools, finish

@@ -49,9 +49,9 @@ def test_what_all_share_imports_no_package_above_it():
         assert not [name for name in modules if name and name.startswith(tuple(f"faceloom.{room}" for room in ROOMS))]
 
 
-@pytest.mark.parametrize(("room", "heading"), [("curation", "Within `curation/`"), ("training", "Within `training/`")])
-def test_folders_of_a_package_import_only_those_they_may(room, heading):
-    allowed = table(heading)
+@pytest.mark.parametrize("room", ["curation", "shards", "training"])
+def test_folders_of_a_package_import_only_those_they_may(room):
+    allowed = table(f"Within `{room}/`")
     folders = {path.name for path in (ROOT / room).iterdir() if (path / "__init__.py").exists()}
     assert folders == allowed.keys()
     for folder, own in allowed.items():
