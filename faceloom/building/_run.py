@@ -177,7 +177,7 @@ class Build:
         self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
     ) -> CurationPlan:
         request = self._request
-        inherited = self._earlier and self._earlier.taken_down()  # a plan or a sample gets no receipts
+        inherited = self._earlier.taken_down() if self._earlier else None  # a plan or a sample gets no receipts
         with self._console.status("reading the lengths of the clips"):
             plan = _prepare(
                 config,
