@@ -92,8 +92,7 @@ def test_each_of_the_two_men_has_a_lane_and_samples_that_show_him_alone(demo: Pa
 
 
 def test_the_end_is_short_and_names_every_clip_and_what_to_open(ended: Demo) -> None:
-    *_, before, end = ended.told.partition("woman.mp4 ")
-    lines = (before + end).splitlines()
+    lines = ended.told[ended.told.index("\nwoman.mp4 ") + 1 :].splitlines()
     assert len(lines) <= 20
     assert [line.split()[0] for line in lines[: len(DEMO)]] == [clip.name for clip in DEMO]
     paths = [Path(line.split()[0]) for line in lines if line.startswith("  ")]
