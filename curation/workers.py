@@ -127,7 +127,7 @@ class FaceWork:
                 if config.video.piece_s:
                     refuse_long(clip, probed)
                 store, reuse = self._store_of(clip, probed)
-            fields_of = self._earlier and partial(self._earlier.fields_of, clip.clip_id, config.storage)
+            fields_of = partial(self._earlier.fields_of, clip.clip_id, config.storage) if self._earlier else None
             pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of)
             selection = pipeline.decide(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
@@ -139,7 +139,7 @@ class FaceWork:
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
-        row = Decision(clip, Kept(), decoder=pipeline and pipeline.decoder, leap_marks=selection.leap_marks)
+        row = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks)
         first = replace(row, stretches=selection.stretches, _reuse=reuse)
         if outcome is not None:
             yield _decided(first, outcome, selection.statistics, selection.window, clock), None

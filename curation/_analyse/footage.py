@@ -107,7 +107,7 @@ class Footage:
             return self.store.get(PANELS, [shown, face, others, content], find)
 
         shown = digest([times_s, self._size])
-        inputs = [shown, self._networks(), config.census.model_dump(mode="json", exclude={"fps", "rest"})]
+        inputs: list[object] = [shown, self._networks(), config.census.model_dump(mode="json", exclude={"fps", "rest"})]
         if silhouettes:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]

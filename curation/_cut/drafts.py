@@ -16,6 +16,7 @@ from faceloom.curation._cut.videos import Videos
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._framing.export_crop import as_sample
 from faceloom.curation._select.candidates import Candidate
+from faceloom.curation._select.sync import late_ms
 from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._mixing import SILENCE, peak
@@ -28,11 +29,6 @@ from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, encode_field
 
 if TYPE_CHECKING:
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
-
-# The smallest delay between lips and sound that is taken out, and how well they must go together. In 76 windows of 4 s of
-# people who talk, no sound was moved that was in time.
-_LEAST_FIXED_MS = 80
-_SURE_GAIN = 0.3  # SyncNet's delays all have more
 
 
 @dataclass(frozen=True)
@@ -64,7 +60,7 @@ def cut_draft(
     """
     with clock.step("crop"):
         inputs = video_inputs(window, probed, sampling, config)
-        earlier = videos and videos.earlier(inputs)
+        earlier = None if videos is None else videos.earlier(inputs)
         window, shown = _sample_part(window), sample_frames(window)
         at, crop = shown - window.start, _sample_crop(window)
         if earlier is None or smirk is not None:
@@ -100,7 +96,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "frames": [sampling.indices[shown], sampling.times_s[shown], window.stop - window.start, sampling.fps],
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
-        "audio_moved_ms": _late_ms(window, config),
+        "audio_moved_ms": late_ms(window, config),
         "settings": config.sample_video.model_dump(mode="json"),
     }
 
@@ -148,7 +144,7 @@ def draft_of(
     ``frames[49]`` and ``record`` are what it shows, and ``shown[49]`` says which sampled frames these are.
     """
     n_valid = best.stop - best.start
-    moved_ms = _late_ms(best, config)
+    moved_ms = late_ms(best, config)
     audio = "none"
     sound = None
     if probed.has_audio:
@@ -177,7 +173,7 @@ def _with_video(
     config: CurationConfig,
 ) -> Draft:
     """As :func:`draft_of`, with the encoded ``video`` and what became of its ``audio``."""
-    n_valid, moved_ms, crop = best.stop - best.start, _late_ms(best, config), _sample_crop(best)
+    n_valid, moved_ms, crop = best.stop - best.start, late_ms(best, config), _sample_crop(best)
     fields = {
         "video.mp4": video,
         "landmarks.u16.npy": encode_field("landmarks.u16.npy", quantise(record.points)),
@@ -251,10 +247,3 @@ def _sample_crop(window: Candidate) -> CropWindow:
 
 def _framed(crop: CropWindow) -> dict[str, list[int]]:
     return {"crop_xywh": [crop.x, crop.y, crop.w, crop.h], "size": list(crop.size)}
-
-
-def _late_ms(window: Candidate, config: CurationConfig) -> float:
-    """How much later the sound of ``window`` must come to be in time with the lips; 0 if it stays as it is."""
-    offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
-    sure = gain >= _SURE_GAIN and abs(offset_ms) >= _LEAST_FIXED_MS
-    return offset_ms if config.sound.fix_sync and sure else 0.0

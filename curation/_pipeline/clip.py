@@ -53,11 +53,12 @@ class ClipPipeline:
         self.selection = Selection()
         self.decoder: str | None = None
         self._clip, self._config, self._clock, self._store = clip, config, clock, store or Store(clip.clip_id)
-        self._tools, self._canonical = (tools, tools.canonical) if isinstance(tools, FaceTools) else (None, tools)
-        self._videos = store and Videos(store, fields_of)
+        self._tools = tools if isinstance(tools, FaceTools) else None
+        self._canonical = tools.canonical if isinstance(tools, FaceTools) else tools
+        self._videos = None if store is None else Videos(store, fields_of)
         self._footage: Footage | None = None
         self._was_transparent = False
-        ready = self._tools and self._tools.measures(config)
+        ready = None if self._tools is None else self._tools.measures(config)
         self._measures: Callable[[], Sequence[WindowMeasure]] = (
             partial(list, ready or ()) if store is None else through(store, config, ready)
         )

@@ -37,7 +37,8 @@ def select_best(
     """
     (lane,) = analysis.lanes
     followed = lane.followed
-    selection = Selection(lane.statistics, lane.ended, lane, leap_marks=followed and followed.track.leap_marks)
+    marks = None if followed is None else followed.track.leap_marks
+    selection = Selection(lane.statistics, lane.ended, lane, leap_marks=marks)
     yield selection
     if followed is None:
         return

@@ -8,9 +8,9 @@ import numpy as np
 
 from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.drafts import _late_ms
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
 from faceloom.curation._select.measures import StoredMeasure, Unseen
+from faceloom.curation._select.sync import late_ms
 from faceloom.curation._select.views import Shots
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
@@ -78,7 +78,7 @@ class Judge:
                 continue  # it only describes the window, which is lost already
             with self.clock.step(measure.name):
                 late |= measure(view)
-            view.audio_moved_s = _late_ms(replace(window, statistics=late), config) / 1000
+            view.audio_moved_s = late_ms(replace(window, statistics=late), config) / 1000
         self._notes[window.start, window.stop] = view.text_boxes, view.texts
         return late
 
@@ -104,7 +104,7 @@ class Judge:
         for measure in self._measures:
             with self.clock.step(measure.name):
                 if (words := measure.spoken(self._shots.around(window)[0])) is not None:
-                    return words + _late_ms(window, self.config) / 1000
+                    return words + late_ms(window, self.config) / 1000
         return None
 
     def with_longer(self, window: Candidate) -> Candidate:

@@ -223,7 +223,12 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
         if measure.wanted_by:
             settings = values(measure)
             measuring = {name: settings[name] for name, (_, stale) in measure._effects.items() if stale}
-            identity = [measure.name, measure.revision, measuring, _weights(type(measure), measure.model_dump_json())]
+            identity: list[object] = [
+                measure.name,
+                measure.revision,
+                measuring,
+                _weights(type(measure), measure.model_dump_json()),
+            ]
             decides = any(settings[limit.setting] is not None for limit in measure.limits)
             yield _Kind(measure.name, identity, has_limits=True, decides=decides, is_ours=True)
     for declared in declarations(config):

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def build(footage: str | Path, out: str | Path, *, sample: None = None, **options: Any) -> BuildResult: ...
 @overload
 def build(footage: str | Path, out: str | Path, *, sample: int, **options: Any) -> "Budget": ...
-def build(
+def build(  # type: ignore[misc]  # the overloads leave the other arguments to this signature
     footage: str | Path,
     out: str | Path,
     *,

@@ -102,7 +102,7 @@ class Build:
             fetch_large_models(self._config)
             plan, sizes = self._connected(manifest, self._prepared(self._config, manifest))
             self._print_plan(plan, sizes)
-            earlier = self._earlier and self._earlier.index()
+            earlier = self._earlier.index() if self._earlier else None
             with progress_display(self._console, "deciding a sample") as report:
                 estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
         self._console.print(estimated.table())
@@ -231,7 +231,7 @@ class Build:
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
         with logs.log_file(log, command="curate"), progress_display(self._console, "curating") as report:
-            runner = Runner(plan, sizes, report, self._earlier and self._earlier.index())
+            runner = Runner(plan, sizes, report, self._earlier.index() if self._earlier else None)
             runner.run()
         if request.reuse is not None:
             self._say(runner._reused.lines(request.reuse))

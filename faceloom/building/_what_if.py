@@ -54,4 +54,6 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
     if not (config.window.tile or config.character.each) or not (differs or samples):
         return None
     report = report_selection(dataset, config, hours * 3600, limit, samples)
-    return SecondCut(report, recipe and beside.manifest and second_cut(beside.manifest, dataset.parent, recipe))
+    return SecondCut(
+        report, second_cut(beside.manifest, dataset.parent, recipe) if recipe and beside.manifest else None
+    )

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from faceloom.curation._analyse.lanes import Lane
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.tools import FaceTools as FaceTools
 from faceloom.curation._clock import StepClock
@@ -49,15 +50,16 @@ class Passed:
     probed: Probe
     sampling: Sampling
     windows: list[Candidate]
-    _chosen: Sequence[Chosen] = ()
+    _parts: Sequence[Chosen] = ()
+    _lane: Lane | None = None
 
     def clip_of(self, clip: Clip, number: int) -> Clip:
         """The clip that window ``number`` is recorded as: ``clip`` for the first, else one with the window's span."""
         if number == 0:
             return clip
-        if not self._chosen:
+        if not self._parts:
             return with_span(clip, self.windows[number], self.sampling, self.probed.pts_s[0])
-        own = self._chosen[number].clip
+        own = self._parts[number].clip
         return replace(clip, t0_s=own.t0_s, t1_s=own.t1_s, box=own.box)
 
 
@@ -96,7 +98,7 @@ def examine(
         trace.followed, trace.window = lane.followed, found.window
     if found.chosen:
         windows = [each.window for each in found.chosen]
-        findings.passed = Passed(reader, lane.part.probed, lane.sampling, windows, found.chosen)
+        findings.passed = Passed(reader, lane.part.probed, lane.sampling, windows, found.chosen, lane)
         findings.signature = found.chosen[0].signature if found.stretches is None else None
         findings.several = found.several
 
@@ -110,7 +112,7 @@ def make_draft(
     clip: Clip, window: Candidate, passed: Passed, tools: FaceTools, config: CurationConfig, clock: StepClock
 ) -> Draft:
     """The draft of one of the windows that ``passed``, which is recorded as ``clip``. Raises the errors of a decoder."""
-    lane = next((each.lane for each in passed._chosen if each.window is window), None)
+    lane = next((each.lane for each in passed._parts if each.window is window), passed._lane)
     probed, sampling = (lane.part.probed, lane.sampling) if lane else (passed.probed, passed.sampling)
     reader = passed.reader if probed is passed.probed else FrameReader(probed)
     return cut_draft(clip, window, reader, probed, sampling, tools.smirk, config, clock, lane.panel if lane else None)
