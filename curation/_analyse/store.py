@@ -74,7 +74,8 @@ class Store:
         key = self._key(table, inputs)
         row = self._noted.get(table.name, {}).get(key)
         if row is None and (at := self._places.get((table.name, key))) is not None:
-            row = self._earlier[table.name].slice(at, 1)
+            # Parquet renames the items of lists, which would show in the bytes of the new file.
+            row = pa.table(self._earlier[table.name].slice(at, 1).columns, schema=table.schema)
         if row is not None and usable(result := table.decode(_cells(row))):
             self.reused += key not in self._noted.setdefault(table.name, {})
             self._noted[table.name][key] = row

@@ -20,7 +20,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import make_folder
+from faceloom.shards._format.storage import _table_bytes, make_folder
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from tests import videos
@@ -85,7 +85,8 @@ class Cut:
 
     @property
     def content(self):
-        return [(each.clip, each.statistics) for each in self.decisions], self.samples, self.analysis
+        tables = {name: _table_bytes(rows) for name, rows in self.analysis.items()}
+        return [(each.clip, each.statistics) for each in self.decisions], self.samples, tables
 
 
 def cut(clip, *settings, reuse=None):
