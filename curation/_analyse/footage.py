@@ -137,9 +137,8 @@ class Footage:
         computed = self.store.computed
         with self._clock.step("landmarks"):
             seen = self.store.get(TRACKS, inputs, follow)
-        if (
-            self.store.reused and self.store.computed == computed
-        ):  # measures of new windows then share one decoding pass
+        if self.store.reused and self.store.computed == computed:
+            # Nothing was decoded. The measures of new windows can still share one pass.
             self.reader._expect(set(sampling.indices.tolist()))
         return seen
 

@@ -19,10 +19,9 @@ from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.outcomes import exported_clips
 from faceloom.curation.exports.plan import read_record
 from faceloom.errors import UserError
-from faceloom.shards._format.analysis import analysed_parts, record_path, table_path
+from faceloom.shards._format.analysis import EXPORT_TABLE, analysed_parts, record_path, table_path
 from faceloom.shards._format.storage import parquet_source, remove_temporaries, write_table
 
-TABLE = "export"
 _SCHEMA = pa.schema(dict.fromkeys(("clip", "key", "part", "sha256"), pa.string()))
 
 
@@ -49,7 +48,7 @@ class Checksums:
             if cut._written is not None
             for name, sha256 in sorted(cut._written.sha256.items())
         ]
-        path = table_path(self.dataset, TABLE, part)
+        path = table_path(self.dataset, EXPORT_TABLE, part)
         remove_temporaries(path.parent)
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 
@@ -64,7 +63,7 @@ def _files(dataset: Path, export: Path) -> Iterator[pa.Table]:
         with suppress(UserError, OSError, KeyError, ValueError, pa.ArrowException):
             ids = {digest(clip_id): clip_id for clip_id, _ in exported_clips(export, [part])}
             with pq.ParquetFile(
-                parquet_source(table_path(dataset, TABLE, part)), page_checksum_verification=True
+                parquet_source(table_path(dataset, EXPORT_TABLE, part)), page_checksum_verification=True
             ) as file:
                 rows = [row for row in file.read().to_pylist() if row["clip"] in ids]
             files = [{**row, "path": str(folder / target.file(row["part"], ids[row["clip"]]))} for row in rows]
