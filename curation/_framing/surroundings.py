@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from faceloom.curation._framing.crop import CropConfig, CropWindow
-from faceloom.curation._framing.export_crop import Subject, face_in
+from faceloom.curation._framing.export_crop import Subject
 from faceloom.curation._framing.neighbours import covered, crop_apart
 from faceloom.landmarks.landmarker import Box, Region
 
@@ -38,10 +38,9 @@ class Surroundings:
         return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
 
     def statistics(self, crop: CropWindow, subject: Subject) -> dict[str, float]:
-        """How ``crop`` shows ``subject``, and what it shows of the others. The crop counts as the picture."""
+        """How ``crop`` fits ``subject`` and the picture, and what it shows of the others."""
         heads = {**self.aside} if self.large is None else {**self.aside, "other": self.large}
         return {
-            **face_in(crop, subject),
             "face_crop_share": subject.face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, each), default=0.0) for kind, each in heads.items()},
             **({} if self.bodies is None else {"silhouette_share": covered(crop, self.bodies)}),

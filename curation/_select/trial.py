@@ -10,7 +10,8 @@ from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside_share
 from faceloom.curation._framing.export_crop import Subject, choose_frame, face_in
-from faceloom.curation._framing.neighbours import covered, crop_apart, sample_crop
+from faceloom.curation._framing.neighbours import sample_crop
+from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.motion import MOTION_STATISTICS, statistics_of_motion
 from faceloom.curation._vision.silhouettes import between
 from faceloom.curation.config import CurationConfig
@@ -18,7 +19,7 @@ from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
-from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.landmarker import Region
 
 _GROUPS = {
     **dict.fromkeys(MOTION_STATISTICS, "_motion"),
@@ -44,12 +45,11 @@ class Trial:
         span_s = float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])
         # The default crop is judged by the source around it, because that decides what begun datasets keep.
         self._judged_in_crop = clip.neighbours is not None or bool(config.export.sizes)
-        self._aside = {kind: clip.census.aside_heads(kind, *span_s) for kind in ("poster", "mirror")}
+        self._around = around = _surroundings(clip, span_s)
         found, frames = clip.track.record.found[part], clip._per_frame
-        avoid = [box for heads in self._aside.values() for box in heads]
         face_px = median(frames.heights_px[part][found])
-        self._subject = Subject(frames.boxes[part][found], face_px, clip.census.content, avoid)
-        self.crop, self._beside_others, self.others = _crop(clip, self._subject, span_s, config)
+        self._subject = around.subject(frames.boxes[part][found], face_px, clip.census.content)
+        self.crop, self.others = _crop(clip, self._subject, around, config), list(around.large or ())
 
     def statistics(self) -> dict[str, float]:
         """All statistics of the window."""
@@ -84,16 +84,7 @@ class Trial:
             face = face_in(crop, subject)
         else:
             face = {"outside_share": outside_share(subject.boxes, subject.content)}
-        return {
-            **self._beside_others,
-            **face,
-            "face_crop_share": subject.face_px / crop.h,
-            **{
-                f"{kind}_in_crop": max(map(crop.part_inside, heads), default=0.0) for kind, heads in self._aside.items()
-            },
-            "upscale": crop.upscale,
-            "pad_share": crop.pad_share,
-        }
+        return face | self._around.statistics(crop, subject)
 
     @cached_property
     def _quality(self) -> dict[str, float]:
@@ -145,10 +136,7 @@ class _OnDemand(Mapping[str, float]):
         return sum(1 for _ in self)
 
 
-def _crop(
-    clip: FollowedClip, subject: Subject, span_s: tuple[float, float], config: CurationConfig
-) -> tuple[CropWindow, dict[str, float], list[Box]]:
-    """The crop of a window and, if the neighbours are known, the statistics that follow and their heads."""
+def _crop(clip: FollowedClip, subject: Subject, around: Surroundings, config: CurationConfig) -> CropWindow:
     least = config.character.min_face_window_share
 
     def choose(subject: Subject) -> CropWindow:
@@ -160,14 +148,15 @@ def _crop(
             subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
         )
 
+    return around.crop(subject, choose, config.crop)
+
+
+def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundings:
+    aside = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
     if clip.neighbours is None:
-        return choose(subject), {}, []
+        return Surroundings(aside)
     looks_s = clip.census.cast.times_s
     heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
-    bodies = between(clip.silhouettes or {}, looks_s, *span_s)
-    crop = crop_apart(subject, large, small, choose, config.crop, bodies)
-    statistics = {"other_in_crop": max(map(crop.part_inside, large), default=0.0)}
-    if clip.silhouettes is not None:
-        statistics["silhouette_share"] = covered(crop, bodies)
-    return crop, statistics, large
+    bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
+    return Surroundings(aside, large, small, bodies)

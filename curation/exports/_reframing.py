@@ -9,7 +9,7 @@ import numpy as np
 from faceloom.curation._analyse.census import census_times
 from faceloom.curation._analyse.looks import Looks, look_at
 from faceloom.curation._framing.crop import CropWindow, head_boxes
-from faceloom.curation._framing.export_crop import ExportConfig, choose_frame
+from faceloom.curation._framing.export_crop import ExportConfig, choose_frame, face_in
 from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.bystanders import bystanders
@@ -105,7 +105,7 @@ class Reframer:
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         limits = config.crop.max_upscale, config.character.min_face_window_share
         crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
-        statistics = around.statistics(crop, subject)
+        statistics = face_in(crop, subject) | around.statistics(crop, subject)
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:

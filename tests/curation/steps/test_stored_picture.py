@@ -10,7 +10,8 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.building._recipe import Recipe
-from faceloom.curation._framing.export_crop import Subject, face_in
+from faceloom.curation._framing.export_crop import face_in
+from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._select.trial import _crop
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
@@ -134,16 +135,11 @@ def test_no_crop_of_a_build_that_passes_breaks_a_rule_on_size(target, overrides)
         head, body = (
             Box(*(place - half * scale), *(place + half * scale)) for place, scale in zip(places, (1.5, 3), strict=True)
         )
-        clip = SimpleNamespace(
-            clip_id=str(number),
-            census=SimpleNamespace(cast=SimpleNamespace(times_s=np.zeros(1))),
-            neighbours=[SimpleNamespace(large=True, head=lambda *_, head=head: head)] if number % 4 == 1 else [],
-            silhouettes={0: [body]} if number % 2 else {},
-        )
-        subject = Subject(boxes, tall, (0, 0, *size.tolist()))
-        crop, statistics, _ = _crop(clip, subject, (0, 0), config)
+        around = Surroundings({kind: [] for kind in ASIDE}, [head] * (number % 4 == 1), bodies=[body] * (number % 2))
+        subject = around.subject(boxes, tall, (0, 0, *size.tolist()))
+        crop = _crop(SimpleNamespace(clip_id=str(number), neighbours=around.large), subject, around, config)
         assert tall / crop.h >= 0.15
-        statistics |= face_in(crop, subject) | {"upscale": crop.upscale, "pad_share": crop.pad_share}
+        statistics = face_in(crop, subject) | around.statistics(crop, subject)
         broken = first_failure(statistics, config)
         rules[broken and broken.rule] += 1
         if broken:
