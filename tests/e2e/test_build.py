@@ -96,7 +96,10 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     videos = folder / "out/export/videos"
     before = {path: path.stat().st_mtime_ns for path in videos.iterdir()}
     (folder / "more.mp4").write_bytes((folder / "3_times.mp4").read_bytes() + b"\0\0\0\x08free")
-    told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi").stdout
+    (folder / "unwanted.mp4").write_bytes(b"the last by name")
+    told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi", "--limit", "4").stdout
+    (folder / "unwanted.mp4").unlink()
+    assert "without --limit, which goes on with 1 more clip" in told
     assert "in 4 videos" in told  # the exported videos are no footage
     assert "in 4 samples" in told
     assert "too_short.mp4: lasts 1 s (minimum 5 s)" in told
