@@ -55,13 +55,20 @@ def advice_lines(request: Request, config: CurationConfig, result: BuildResult) 
     """The best changes to the build of ``request``, whose settings are ``config``, each with its gain and its command."""
     if not can_reselect(request.dataset, config) or (config.export.seconds and request.target is None):
         return
+    lines = list(_best(request, config, result, 1))
+    yield from lines if lines or result.samples else _best(request, config, result, 2)
+
+
+def _best(request: Request, config: CurationConfig, result: BuildResult, steps: int) -> Iterator[str]:
+    """As :func:`advice_lines`, with limits that are so many ``steps`` looser."""
 
     def lost_s(change: _Change) -> float:
         return sum(reason.seconds for reason in result.reasons if reason.name in change.rules)
 
     least_s, recipe = _LEAST_SHARE * result.seconds_in, recipe_of(request.dataset, config)
     recipe = replace(recipe, measures=request.measures or recipe.measures)
-    promising = [each for each in (*_looser(recipe, config), *_shorter(recipe, config)) if lost_s(each) > least_s]
+    possible = [*_looser(recipe, config, steps), *_shorter(recipe, config)]
+    promising = [each for each in possible if lost_s(each) > least_s]
     if not (tried := sorted(promising, key=lost_s, reverse=True)[:_TRIED]):
         return
     found = reselect_dataset(request.dataset, [each.question for each in tried], _MOST_S)
@@ -83,8 +90,8 @@ def advice_lines(request: Request, config: CurationConfig, result: BuildResult) 
             yield f"      {second_cut(request.footage, request.out, change.recipe, [*columns, *pairs])}"
 
 
-def _looser(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
-    """Each limit of :data:`_LIMITS` and of the user's measures, one step looser."""
+def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Change]:
+    """Each limit of :data:`_LIMITS` and of the user's measures, so many ``steps`` looser."""
     rules = rules_under(config)
     own = {
         rule.threshold.path: (rule.name,)
@@ -94,7 +101,7 @@ def _looser(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
     for key, names in (_LIMITS | own).items():
         if (value := read_setting(config, key)) is None or value <= 0:
             continue
-        step = _ANGLE_STEP if key.endswith("_deg") else _STEP
+        step = (_ANGLE_STEP if key.endswith("_deg") else _STEP) ** steps
         at_most = next(rule.at_most for rule in rules if rule.name == names[0])
         override = f"{key}={float(f'{value * step if at_most else value / step:.2g}'):g}"
         with suppress(UserError):  # beyond what the setting takes

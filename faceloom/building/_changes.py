@@ -60,7 +60,8 @@ def changed(
 ) -> Recipe:
     """``recipe`` with what is given. Another ``target`` has its own usual length and size."""
     if target not in (None, recipe.target):
-        recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False)
+        needed = [each for each in recipe.overrides if not each.startswith(_OF_USER)]  # no trainer reads these
+        recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False, overrides=needed)
     keys = {each.partition("=")[0].strip() for each in overrides}
     earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
     recipe = replace(

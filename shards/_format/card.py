@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import parquet_sources, read_bytes, write_atomic
+from faceloom.shards._format.storage import make_folder, parquet_sources, read_bytes, write_atomic
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
@@ -44,6 +44,7 @@ def update_card(root: Path, record: DatasetRecord | None = None) -> bool:
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
     card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
+    make_folder(root / SHARD_FOLDER)  # there is none if all clips were taken down in advance
     # Given the folder of the shards, `datasets` would otherwise load their indexes.
     beside_shards = _replace(root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n")
     return _replace(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards

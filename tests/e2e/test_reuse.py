@@ -42,12 +42,12 @@ def test_an_empty_build_says_why_and_what_would_gain_most(old, run):
     lines = said[said.index("\n\n") :].strip().splitlines()
     assert lines[0].startswith("no samples: head tilted (roll)")
     at = next(at for at, line in enumerate(lines) if line.startswith("try:"))
-    assert lines[at].startswith("try:  motion.max_roll_deg=18 gives about")
+    assert lines[at].startswith("try:  motion.max_roll_deg=22 gives about")
     command = shlex.split(lines[at + 1])
     assert command[:7] == ["faceloom", "build", str(footage), "--out", "NEW", "--reuse", str(build)]
     # The command has the settings of the build, but for that one.
     asked = run("settings", "build", *command[7:])[1].splitlines()
-    was = run("settings", "build", *CHEAP, *sets("motion.max_roll_deg=18"))[1].splitlines()
+    was = run("settings", "build", *CHEAP, *sets("motion.max_roll_deg=22"))[1].splitlines()
     assert [line for line in asked if line not in was and not line.startswith(("run.", "flow."))] == []
 
 
@@ -75,13 +75,13 @@ def test_what_if_takes_another_trainer_and_does_not_trust_a_damaged_analysis(old
     dataset = shutil.copytree(old[1], tmp_path / "old") / "dataset"
     asked = ("what-if", dataset, "--for", "musubi", "--frames", "49", *sets("motion.max_roll_deg=35"))
     code, out, _ = run(*asked)
-    assert (code, out.startswith("samples: 0 (0.0 s) before, 2 (")) == (0, True)
+    assert (code, out.startswith("samples: 0 (0.0 s) before, 1 (")) == (0, True)
     assert "--for musubi --frames 49" in out.splitlines()[-1]
 
     table = dataset / "analysis/tracks/part-00000.parquet"
     table.write_bytes(table.read_bytes()[:-1] + b"0")
     out = run(*asked)[1]
-    assert out.startswith("samples: 0 (0.0 s) before, 1 (")
+    assert out.startswith("samples: 0 (0.0 s) before, 0 (")
     assert f"note: {table} is not the file" in out
     assert "were not analysed far enough to tell" in out
 
@@ -95,7 +95,7 @@ def test_a_changed_source_and_a_damaged_analysis_are_analysed_again(old, tmp_pat
     said = faceloom("build", footage, *again).stdout
     assert "0 of 2 clips" in said
     assert "analysed 1 clip again: the source has changed" in said
-    assert "census/part-00000.parquet cannot be read" in said
+    assert "census/part-00000.parquet is missing" in said
 
 
 def test_what_was_taken_down_stays_out_and_what_is_no_build_is_refused(old, run, tmp_path):

@@ -7,12 +7,12 @@ import numpy as np
 import pytest
 
 from faceloom.curation.exports import cutting
-from faceloom.curation.exports._checksums import TABLE, Checksums
+from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports.outcomes import fragment_path, write_fragment
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.shards._format.analysis import table_path, write_analysis
+from faceloom.shards._format.analysis import EXPORT_TABLE, table_path, write_analysis
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.exports.test_exports import dataset_of
@@ -72,7 +72,7 @@ def test_the_same_clip_is_copied_without_decoding_and_can_be_copied_again(old, t
 
     assert {name.rpartition(".")[2] for name in files} == {"mp4", "txt"}
     assert [path.stat().st_nlink for path in tmp_path.glob("export/**/*.mp4")] == [1]
-    assert len({table_path(each / "dataset", TABLE, 0).read_bytes() for each in (folder, tmp_path)}) == 1
+    assert len({table_path(each / "dataset", EXPORT_TABLE, 0).read_bytes() for each in (folder, tmp_path)}) == 1
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def flip_a_bit(path):
         lambda folder: flip_a_bit(next(folder.glob("export/**/*.mp4"))),
         lambda folder: next(folder.glob("export/**/*.mp4")).unlink(),
         lambda folder: fragment_path(folder / "export", 0).unlink(),
-        lambda folder: table_path(folder / "dataset", TABLE, 0).write_text("PAR1"),
+        lambda folder: table_path(folder / "dataset", EXPORT_TABLE, 0).write_text("PAR1"),
         lambda folder: (folder / "source.mp4").write_bytes((folder / "source.mp4").read_bytes() + b"\0\0\0\x08free"),
     ],
     ids=["damaged video", "lost video", "uncommitted", "damaged checksums", "changed source"],
