@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 
@@ -10,7 +11,7 @@ from faceloom.curation._framing.export_crop import Subject
 from faceloom.curation._framing.neighbours import covered, crop_apart
 from faceloom.landmarks.landmarker import Box, Region
 
-ASIDE = ("poster", "mirror")
+ASIDE: Final = ("poster", "mirror")
 """The kinds of faces that are not people."""
 
 

@@ -19,7 +19,7 @@ from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
-from faceloom.landmarks.landmarker import Region
+from faceloom.landmarks.landmarker import Box, Region
 
 _GROUPS = {
     **dict.fromkeys(MOTION_STATISTICS, "_motion"),
@@ -152,7 +152,7 @@ def _crop(clip: FollowedClip, subject: Subject, around: Surroundings, config: Cu
 
 
 def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundings:
-    aside = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
+    aside: dict[str, list[Box]] = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
     if clip.neighbours is None:
         return Surroundings(aside)
     looks_s = clip.census.cast.times_s
