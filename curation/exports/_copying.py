@@ -31,7 +31,8 @@ class Written:
 def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], write: Callable[[], None]) -> Written:
     """Copy the files that ``earlier`` has for ``inputs`` to ``paths``, by part. If one is in doubt, ``write`` all."""
     key = digest([_REVISION, revisions.VIDEO, ENCODERS, inputs])
-    rows = {row["part"]: row for row in earlier.filter(pc.equal(earlier["key"], key)).to_pylist()}
+    # Keys have one length. pc.equal would make an Arrow scalar, and for that pyarrow imports pandas if it is installed.
+    rows = {row["part"]: row for row in earlier.filter(pc.starts_with(earlier["key"], key)).to_pylist()}
     files = {part: _checked(Path(row["path"]), row["sha256"]) for part, row in rows.items()}
     whole = {part: data for part, data in files.items() if data is not None}
     if whole.keys() != paths.keys():
