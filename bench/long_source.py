@@ -4,7 +4,8 @@
 
 The first 16 s of the video TALK are played forwards and backwards at 480 lines. ``faceloom build`` makes a dataset of each
 length, without flow and face tokens and with x264's fastest preset. CPU time is that of the command and all of Ray's
-processes. A face worker is busy while it is in a call, and its memory is the peak that Linux reports.
+processes. A face worker is busy while it is in a call, and its memory is the peak that Linux reports. Each build is
+then cut again with ``--reuse`` and a looser limit.
 
 When 80 % of the last run's blocks are committed, its processes are paused and its output is copied, which is what a kill
 would leave. The copy is resumed, killed with SIGKILL after its next block, and resumed again. Exits 1 if its bytes differ.
@@ -37,6 +38,7 @@ from tests.e2e.command import kill_with_descendants, tree
 FPS, LINES = 25, 480
 CYCLE_S = 32  # a whole number of AAC frames
 SETTINGS = ("flow.model=none", "face.encoder=none", "sample_video.preset=ultrafast")
+LOOSER = "motion.max_yaw_deg=55"
 COPIED_AT = 0.8
 EVERY_S = 0.5
 
@@ -52,6 +54,7 @@ class Run:
     cpu_s: float
     face_cpu_s: float
     face_peaks_mib: list[int]
+    driver_peak_mib: int
     all_busy: float
 
 
@@ -86,11 +89,11 @@ def repeat(cycle: Path, path: Path, seconds: float) -> None:
                         out.mux(packet)
 
 
-def start(source: Path, out: Path) -> psutil.Popen:
+def start(source: Path, out: Path, *more: str) -> psutil.Popen:
     """The build at work. What it prints is appended to a file beside ``out``."""
     settings = [word for setting in SETTINGS for word in ("--set", setting)]
     with out.with_suffix(".log").open("a") as log:
-        command = [sys.executable, "-m", "faceloom", "build", str(source), "--out", str(out), *settings]
+        command = [sys.executable, "-m", "faceloom", "build", str(source), "--out", str(out), *settings, *more]
         return psutil.Popen(command, stdout=log, stderr=subprocess.STDOUT)
 
 
@@ -100,12 +103,14 @@ def committed_share(out: Path) -> float:
     return done and done / DatasetRecord.load(out / "dataset").manifest.blocks
 
 
-def measure(source: Path, out: Path, minutes: float, on_look: Callable[[list[psutil.Process]], None] | None) -> Run:
+def measure(
+    source: Path, out: Path, minutes: float, on_look: Callable[[list[psutil.Process]], None] | None, *more: str
+) -> Run:
     """Build ``source``, and look at all processes twice a second."""
-    began, driver = time.monotonic(), start(source, out)
+    began, driver = time.monotonic(), start(source, out, *more)
     cpu_s: dict[int, float] = {}
     peaks: dict[int, int] = {}
-    busy = []
+    busy, driver_mib = [], 0
     while driver.poll() is None:
         processes = [driver, *driver.children(recursive=True)]
         busy.append(0)
@@ -114,8 +119,9 @@ def measure(source: Path, out: Path, minutes: float, on_look: Callable[[list[psu
                 cpu_s[process.pid] = sum(process.cpu_times()[:2])
                 if (title := process.cmdline()[0]).startswith("ray::FaceWork"):
                     busy[-1] += "." in title and "__init__" not in title
-                    status = Path(f"/proc/{process.pid}/status").read_text()
-                    peaks[process.pid] = int(status.split("VmHWM:")[1].split()[0]) >> 10
+                    peaks[process.pid] = peak_mib(process)
+                if process is driver:
+                    driver_mib = peak_mib(process)
         if on_look is not None:
             on_look(processes)
         time.sleep(EVERY_S)
@@ -130,8 +136,14 @@ def measure(source: Path, out: Path, minutes: float, on_look: Callable[[list[psu
         cpu_s=round(sum(cpu_s.values()), 1),
         face_cpu_s=round(sum(cpu_s[pid] for pid in peaks), 1),
         face_peaks_mib=list(peaks.values()),
+        driver_peak_mib=driver_mib,
         all_busy=round(float((working == working.max()).mean()), 3),
     )
+
+
+def peak_mib(process: psutil.Process) -> int:
+    """Raises ``OSError`` or ``IndexError`` if it has ended."""
+    return int(Path(f"/proc/{process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
 
 
 def copy_once(out: Path, copy: Path) -> Callable[[list[psutil.Process]], None]:
@@ -181,7 +193,8 @@ def main() -> None:
         source, out = folder / f"{minutes:g}_min.mp4", folder / f"run_{number}"
         repeat(folder / "cycle.mp4", source, minutes * 60)
         runs.append(measure(source, out, minutes, copy_once(out, copy) if number == len(args.minutes) else None))
-        print(runs[-1], flush=True)
+        again = measure(source, folder / f"cut_{number}", minutes, None, "--reuse", str(out), "--set", LOOSER)
+        print(f"{runs[-1]}\nsecond cut: {again}", flush=True)
     first, last = runs[0], runs[-1]
     print(
         f"{last.minutes / first.minutes:g} times the footage: {last.cpu_s / first.cpu_s:.2f} times the CPU time, "

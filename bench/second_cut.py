@@ -25,6 +25,7 @@ from pathlib import Path
 
 import psutil
 
+from bench.long_source import peak_mib
 from faceloom.curation.ledger import manifest_rows, read_ledger
 from faceloom.shards._format.storage import files_below
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, part_name
@@ -34,7 +35,7 @@ ROOT = Path(__file__).parents[1]
 CUTS = {
     "yaw": ("--set", "motion.max_yaw_deg=55"),
     "hands": ("--set", "occlusion.max_hand_share=0.5"),
-    "sharpness": ("--set", "quality.min_sharpness=15"),
+    "upscale": ("--set", "crop.max_upscale=2"),
     "length": ("--frames", "49"),
     "framing": ("--framing", "close"),
 }
@@ -69,8 +70,7 @@ def run(arguments: Sequence[object], checkout: Path = ROOT, until: Path | None =
             for process in [driver, *driver.children(recursive=True)]:
                 with suppress(psutil.Error, OSError, IndexError):
                     cpu_s[process.pid] = sum(process.cpu_times()[:2])
-                    status = Path(f"/proc/{process.pid}/status").read_text()
-                    peaks[process.pid] = int(status.split("VmHWM:")[1].split()[0]) >> 10
+                    peaks[process.pid] = peak_mib(process)
             if until is not None and any(until.glob("ledger/part-*")):
                 kill_with_descendants(driver)
             time.sleep(_EVERY_S)

@@ -5,6 +5,7 @@ They do not count against the clip, but no crop may show them.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Literal
 
 import numpy as np
@@ -92,6 +93,7 @@ def flipped_residual(main: np.ndarray, other: np.ndarray, mirrored: np.ndarray) 
     return float(np.linalg.norm(a - fitted, axis=1).mean() / np.ptp(a[:, 0]))
 
 
+@lru_cache(maxsize=1)
 def opposite_points(canonical: CanonicalFace) -> np.ndarray:
     """For each of the 468 points of the mesh, the one on the other side of the face."""
     flipped = canonical.vertices * [-1, 1, 1]
