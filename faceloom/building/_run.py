@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.text import Text
 
-from faceloom.building._advice import advice_lines
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, memory_note
@@ -130,6 +129,7 @@ class Build:
             beyond_limit = self._curate(manifest)
             if self._transcripts is not None:
                 self._transcripts.add(self._config, self._console, request.address)
+            from faceloom.building._advice import advice_lines
             from faceloom.curation.audit.page.page import write_page
 
             with self._console.status("writing the audit page"), writing(request.dataset, "build", "build"):
