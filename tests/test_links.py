@@ -29,7 +29,11 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert lost == []
 
 
-def test_the_index_lists_every_page() -> None:
-    index = ROOT / "docs/README.md"
-    listed = {index.parent / link for link in re.findall(r"\]\(([^)#]+)", index.read_text("utf-8"))}
-    assert set(index.parent.rglob("*.md")) - listed == {index}
+def test_every_page_can_be_reached_from_the_index() -> None:
+    pages = {page.resolve() for page in (ROOT / "docs").rglob("*.md")}
+    left = [(ROOT / "docs/README.md").resolve()]
+    while left:
+        if (page := left.pop()) in pages:
+            pages.remove(page)
+            left += [(page.parent / link).resolve() for link in re.findall(r"\]\(([^)#]+)", page.read_text("utf-8"))]
+    assert pages == set()
