@@ -16,8 +16,8 @@ from typing import Any
 
 import cv2
 import numpy as np
-
 from faceloom.curation.steps.examine import FaceTools, Findings, examine, make_draft
+
 from faceloom.config import load
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.finish import FlowTools, finish

@@ -15,7 +15,7 @@ from faceloom.curation._audio.transcribing import Tools
 from faceloom.curation._audio.whisper import Heard
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure._loading.own import Ready
-from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow
 
 _NOSE = 1
@@ -99,7 +99,7 @@ class _Kind:
     identity: object
     has_limits: bool
     decides: bool
-    """Whether one of its limits is set."""
+    """Whether one of its limits can be broken."""
     is_ours: bool
 
 
@@ -229,14 +229,19 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
                 measuring,
                 _weights(type(measure), measure.model_dump_json()),
             ]
-            decides = any(settings[limit.setting] is not None for limit in measure.limits)
+            decides = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
             yield _Kind(measure.name, identity, has_limits=True, decides=decides, is_ours=True)
     for declared in declarations(config):
         given: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
         measuring = {name: value for name, value in given.items() if name not in declared.thresholds}
         identity = [declared.name, declared.revision, measuring, declared.code, declared.weights]
-        decides = any(given.get(name) is not None for name in declared.thresholds)
+        decides = any(_can_fail(limit, given.get(limit.setting), declared.statistics) for limit in declared.limits)
         yield _Kind(declared.name, identity, bool(declared.limits), decides, is_ours=not declared.code)
+
+
+def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tuple[str, str]]) -> bool:
+    unit, _ = statistics[limit.statistic]
+    return threshold is not None and not (unit == "share" and limit.at_most and threshold >= 1)
 
 
 @cache

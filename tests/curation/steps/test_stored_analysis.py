@@ -203,6 +203,7 @@ def test_without_footage_the_same_windows_are_named_and_those_that_no_measure_sa
     shorter = from_store_alone(clip, tools, settings(*SHORT), earlier)
     assert shorter.stretches == decide(clip, tools, settings(*SHORT))[0].selection.stretches != same.stretches
     assert {each.unseen for each in shorter.chosen} == {frozenset({"hands"})}  # the others have no limit that is set
+    assert not from_store_alone(clip, tools, settings(*SHORT, "occlusion.max_hand_share=1"), earlier).unseen
 
 
 def test_a_window_that_no_measure_saw_is_judged_by_the_one_that_it_overlaps(clip, tools, first, earlier):
