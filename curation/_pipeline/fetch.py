@@ -113,7 +113,7 @@ class _Sources:
         self._config = config
         self._last: LocalSource | None = None
         self._probed: tuple[tuple[object, ...], Probe] | None = None
-        self._identity: tuple[Probe, str] | None = None
+        self._identity: tuple[object, str] | None = None
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
@@ -138,13 +138,13 @@ class _Sources:
 
     def identity(self, probed: Probe) -> str:
         """The size and the CRC-32C of the file that was probed last: enough to notice a change, and as fast as reading."""
-        if self._identity is None or self._identity[0] is not probed:
+        if self._identity is None or self._identity[0] is not probed.pts_s:  # the probes of a file's sizes share it
             checksum, size = google_crc32c.Checksum(), 0
             with Path(probed.path).open("rb") as file:
                 while block := file.read(_BLOCK_BYTES):
                     checksum.update(block)
                     size += len(block)
-            self._identity = probed, f"{size}:{checksum.digest().hex()}"
+            self._identity = probed.pts_s, f"{size}:{checksum.digest().hex()}"
         return self._identity[1]
 
     def close(self) -> None:

@@ -20,10 +20,12 @@ from faceloom.curation._time.spans import shares
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import analysis_fps
 from faceloom.curation.ledger import manifest_rows, read_fragments
+from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables
+from faceloom.shards._format.receipts import kept_out
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.schema import FRAMES
 from faceloom.weights.models import model_path
@@ -55,6 +57,7 @@ def reselect(
     except AnalysisError as error:
         for outlook, _ in answers:
             outlook.damage.append(str(error))
+    taken_down = kept_out(dataset)
     (rows,) = read_fragments([ledger_path(dataset, part)], [*_CLIP, "clip_id", "of_clip", "stretches"])
     for row in manifest_rows(rows).to_pylist():
         if not (before := row.get("stretches")):
@@ -62,7 +65,11 @@ def reselect(
         clip, tables = Clip(**{name: row[name] for name in _CLIP}), block.of_clip(row["clip_id"]) if block else {}
         for question, (outlook, samples) in zip(questions, answers, strict=True):
             same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)
-            selection = None if same else _selected(clip, tables, question.config)
+            selection: Selection | None
+            if stays_out(clip, taken_down):  # it keeps its samples, but a second cut gets none
+                same, selection = True, Selection()
+            else:
+                selection = None if same else _selected(clip, tables, question.config)
             found = list(_samples(clip, before, selection))
             outlook.add(_outlook(before, found, [] if same else _open(before, selection)))
             samples += found

@@ -57,7 +57,8 @@ def reselect_dataset(
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
     drawn, seconds = _drawn(dataset, parts, most_s)
     outlooks = [Outlook() for _ in questions]
-    for answers in _answers(dataset, drawn, questions, min(machine.cores(), int(seconds // _WORTH_A_PROCESS_S))):
+    workers = min(machine.cores(), len(drawn), int(seconds // _WORTH_A_PROCESS_S))
+    for answers in _answers(dataset, drawn, questions, workers):
         name(answers[0][1])
         for total, (outlook, _) in zip(outlooks, answers, strict=True):
             total.add(outlook)

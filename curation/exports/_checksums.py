@@ -36,7 +36,7 @@ class Checksums:
     def of(cls, dataset: Path, earlier_dataset: Path | None = None, earlier_export: Path | None = None) -> "Checksums":
         """What cannot be read of the earlier build is left out."""
         parts = [] if earlier_dataset is None or earlier_export is None else _files(earlier_dataset, earlier_export)
-        return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).combine_chunks())
+        return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks())
 
     def write(self, part: int, cuts: Sequence[Cut]) -> None:
         """Store those of one part, if it has an analysis."""

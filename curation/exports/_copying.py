@@ -1,12 +1,12 @@
 """Copies a clip's videos from the export of an earlier build, if they were made of the same and are undamaged."""
 
 import hashlib
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from faceloom import revisions
 from faceloom.curation._analyse.store import digest
@@ -29,10 +29,13 @@ class Written:
 
 
 def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], write: Callable[[], None]) -> Written:
-    """Copy the files that ``earlier`` has for ``inputs`` to ``paths``, by part. If one is in doubt, ``write`` all."""
+    """Copy the files that ``earlier`` has for ``inputs`` to ``paths``, by part. If one is in doubt, ``write`` all.
+
+    ``earlier`` is sorted by key.
+    """
     key = digest([_REVISION, revisions.VIDEO, ENCODERS, inputs])
-    # Keys have one length. pc.equal would make an Arrow scalar, and for that pyarrow imports pandas if it is installed.
-    rows = {row["part"]: row for row in earlier.filter(pc.starts_with(earlier["key"], key)).to_pylist()}
+    first, stop = (find(earlier["key"], key, key=lambda cell: cell.as_py()) for find in (bisect_left, bisect_right))
+    rows = {row["part"]: row for row in earlier.slice(first, stop - first).to_pylist()}
     files = {part: _checked(Path(row["path"]), row["sha256"]) for part, row in rows.items()}
     whole = {part: data for part, data in files.items() if data is not None}
     if whole.keys() != paths.keys():

@@ -17,6 +17,7 @@ from faceloom.curation.exports.targets import target_of
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
+from faceloom.runtime.failures import message_of
 
 _TRIED, _SHOWN = 3, 2
 _MOST_S = 600.0
@@ -55,8 +56,11 @@ def advice_lines(request: Request, config: CurationConfig, result: BuildResult) 
     """The best changes to the build of ``request``, whose settings are ``config``, each with its gain and its command."""
     if not can_reselect(request.dataset, config) or (config.export.seconds and request.target is None):
         return
-    lines = list(_best(request, config, result, 1))
-    yield from lines if lines or result.samples else _best(request, config, result, 2)
+    try:
+        lines = list(_best(request, config, result, 1))
+        yield from lines if lines or result.samples else list(_best(request, config, result, 2))
+    except Exception as error:  # the build is finished, and must say so
+        yield f"note: no other settings were tried: {message_of(error)}"
 
 
 def _best(request: Request, config: CurationConfig, result: BuildResult, steps: int) -> Iterator[str]:
@@ -80,14 +84,16 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     ]
     # Of what was never analysed, a part at best will pass.
     best = sorted(gains, key=lambda each: -(each[0] + each[1] / 4))[:_SHOWN]
-    columns = [word for each in request.columns for word in ("--column", each)]
-    pairs = [] if request.pairs is None else ["--pairs", str(request.pairs)]
+    more = [word for each in request.columns for word in ("--column", each)]
+    options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
+    more += [word for option, value in options.items() if value for word in (option, str(value))]
+    more += str(request.selection).split() if recipe.target and request.selection else []
     for gain_s, open_s, change in best:
         sure = f"about {amount(gain_s, result.seconds_in)} more" if gain_s > least_s else None
         unsure = f"up to {amount(open_s, result.seconds_in)} that was not analysed" if open_s > least_s else None
         if sure or (unsure and gain_s >= 0):
             yield f"try:  {change.words} gives {', and '.join(filter(None, [sure, unsure]))}:"
-            yield f"      {second_cut(request.footage, request.out, change.recipe, [*columns, *pairs])}"
+            yield f"      {second_cut(request.footage, request.out, change.recipe, more)}"
 
 
 def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Change]:

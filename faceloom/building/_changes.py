@@ -1,6 +1,7 @@
 """A build that differs from an existing one: its settings, and the command that makes it."""
 
 import json
+import re
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
@@ -8,17 +9,17 @@ from pathlib import Path
 
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.building._takedown import Beside
-from faceloom.config import leaves, values
+from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, _with_own, own_measures, reconfigured
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.exports.targets import target_of
 from faceloom.curation.measure._loading.own import Own
 from faceloom.errors import UserError
+from faceloom.inputs.settings_yaml import load_yaml
 
-_OF_MACHINE = ("run.", "storage.", "flow.", "face.", "video.piece_frames")
+_NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "video.piece_frames")
 _HINT = "FILE.py:CLASS"
-_OF_USER = ("flow.model", "face.encoder")
 
 
 def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
@@ -42,10 +43,15 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
             other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
         )
     usual_values = leaves(values(recipe.settings()))
+    # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
+    on_cpus = load(CurationConfig, "quick").flow.model_copy(update={"device": was.flow.device})
+    whole_flow = was.flow not in (CurationConfig().flow, on_cpus) and was.flow.model != "none"
     overrides = [
-        f"{key}={value if isinstance(value, str) else json.dumps(value)}"
+        f"{key}={_as_typed(value)}"
         for key, value in leaves(values(was)).items()
-        if value != usual_values.get(key) and (key in _OF_USER or not key.startswith(_OF_MACHINE))
+        if not key.startswith(_NOT_ASKED)
+        if (value != usual_values.get(key) and not (key.startswith("flow.") and was.flow == on_cpus))
+        or (whole_flow and key in ("flow.scale", "flow.iterations"))
     ]
     return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))
 
@@ -60,7 +66,9 @@ def changed(
 ) -> Recipe:
     """``recipe`` with what is given. Another ``target`` has its own usual length and size."""
     if target not in (None, recipe.target):
-        needed = [each for each in recipe.overrides if not each.startswith(_OF_USER)]  # no trainer reads these
+        needed = [
+            each for each in recipe.overrides if not each.startswith(("flow.", "face."))
+        ]  # no trainer reads these
         recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False, overrides=needed)
     keys = {each.partition("=")[0].strip() for each in overrides}
     earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
@@ -90,9 +98,17 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
     options = {"--for": recipe.target, "--frames": recipe.frames, "--size": recipe.size, "--framing": recipe.framing}
     for option, value in (options | {"--config": recipe.config}).items():
         words += [] if value is None else [option, str(value)]
+    if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in more:
+        words += ["--pairs", "FILE"]
     words += ["--other-voices"] * recipe.other_voices
     words += [word for each in recipe.measures for word in ("--measure", each if isinstance(each, str) else _HINT)]
     return shlex.join([*words, *more, *(word for each in recipe.overrides for word in ("--set", each))])
+
+
+def _as_typed(value: object) -> str:
+    """As ``--set`` takes it. Text has quotes only if it needs them, as the language ``no`` does."""
+    plain = isinstance(value, str) and re.fullmatch(r"[\w/][\w./-]*", value) and load_yaml(value, value) == value
+    return str(value) if plain else json.dumps(value, ensure_ascii=False)
 
 
 def _foreign(config: CurationConfig) -> list[Own]:

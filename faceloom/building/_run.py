@@ -141,7 +141,7 @@ class Build:
             )
             result = result_of(request, exported)
             with self._console.status("trying other settings"):
-                advice = list(advice_lines(request, self._config, result))
+                advice = [] if self._console.quiet else list(advice_lines(request, self._config, result))
             following = next_command(result, request.target, self._config)
             marked = samples_with_other_voice(request.dataset) if request.target is None else None
         voices = (

@@ -9,7 +9,6 @@ from faceloom.building._takedown import Beside
 from faceloom.curation._reselect.dataset import can_reselect
 from faceloom.curation._reselect.report import SelectionReport, report_selection
 from faceloom.curation.config import reconfigured, recorded_config
-from faceloom.curation.rules.effects import changes
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 
@@ -41,17 +40,20 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
                 "`faceloom build` stores one"
             )
         return None
+    if not (reshaped or asked.config or asked.overrides or samples):
+        return None
     beside, recipe = Beside.of(dataset), None
-    if reshaped or asked.config or not was.export.seconds or beside.export is not None:
+    is_build = beside.manifest is not None and (beside.export is not None or not was.export.seconds)
+    if reshaped or asked.config or is_build:
         recipe = recipe_of(dataset, was)
         if asked.config:
             recipe = replace(recipe, config=asked.config, overrides=[])
         recipe = changed(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
-    config = (
-        settings_of(recipe, was) if recipe and (reshaped or asked.config) else reconfigured(was, None, asked.overrides)
-    )
-    differs = any(change.effect.kind != "nothing" for change in changes(was, config)) if not reshaped else True
-    if not (config.window.tile or config.character.each) or not (differs or samples):
+    config = reconfigured(was, None, asked.overrides) if recipe is None else settings_of(recipe, was)
+    same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)
+    if not (same_pieces and (config.window.tile or config.character.each)):
+        if reshaped or samples is not None:
+            raise UserError("the stored analysis says nothing about other pieces, or about a clip's best windows")
         return None
     report = report_selection(dataset, config, hours * 3600, limit, samples)
     return SecondCut(

@@ -194,7 +194,11 @@ def what_if(
 
         asked = Recipe(target, frames, size, framing, config=source, overrides=overrides or ())
         cut = foresee(dataset, asked, hours, limit, samples)
-    found = None if reshaped else report(dataset, source, overrides or (), limit, out)
+    found = (
+        None
+        if reshaped or (cut and not as_json and out is None)
+        else report(dataset, source, overrides or (), limit, out)
+    )
     moved = sum(found.result.moves().values()) if found else 0
     if as_json:
         answer: dict[str, Any] = {"dataset": str(dataset)}

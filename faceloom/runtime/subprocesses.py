@@ -94,7 +94,7 @@ class _Worker(Child, Generic[ItemT, ResultT]):
     """A process and its current item: the position of the item (``number``), and when it was given (``since``, monotonic)."""
 
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
-        is_ours = getattr(work, "__module__", "").startswith("faceloom.")
+        is_ours = getattr(getattr(work, "func", work), "__module__", "").startswith("faceloom.")
         with _script_hidden() if is_ours else nullcontext():
             super().__init__(_serve, work, start)
 

@@ -1,0 +1,46 @@
+"""The command that ``what-if`` and a build's advice print gives the settings that they have tried."""
+
+import shlex
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from faceloom.building import _advice
+from faceloom.building._changes import recipe_of, second_cut
+from faceloom.building._hardware import Hardware
+from faceloom.building._recipe import Recipe
+from faceloom.curation.config import recorded_config
+
+CPUS = Hardware([{"CPU": 2}])
+
+
+def recorded(recipe):
+    return recorded_config(recipe.settings(CPUS).model_dump(mode="json"))
+
+
+@pytest.mark.parametrize(
+    "overrides",
+    [
+        [],
+        ["flow.scale=0.25"],
+        ["flow.scale=0.3", "flow.iterations=12"],
+        ["flow.model=none", "face.encoder=patches"],
+        ["sound.min_speech_share=0.3", "motion.max_yaw_deg=33"],
+        ["measures.transcript.language='no'"],
+    ],
+)
+def test_the_printed_command_gives_the_settings_of_the_build(overrides):
+    was = recorded(Recipe(overrides=overrides))
+    words = shlex.split(second_cut("it's here", Path("old"), recipe_of(Path("old/dataset"), was)))
+    assert words[:7] == ["faceloom", "build", "it's here", "--out", "NEW", "--reuse", "old"]
+    assert set(words[7::2]) <= {"--set"}
+    assert bool(words[7:]) == bool(overrides)
+    assert recorded(Recipe(overrides=words[8::2])).model_dump() == was.model_dump()
+
+
+def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
+    monkeypatch.setattr(_advice, "can_reselect", lambda *_: True)
+    monkeypatch.setattr(_advice, "_best", lambda *_: [1 / 0])
+    (line,) = _advice.advice_lines(SimpleNamespace(dataset=None), Recipe().settings(), None)
+    assert line == "note: no other settings were tried: division by zero"
