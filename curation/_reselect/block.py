@@ -17,6 +17,7 @@ from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._reselect.outlook import Foreseen, Outlook
 from faceloom.curation._select.selection import Selection
 from faceloom.curation._time.spans import shares
+from faceloom.curation._time.words import reason
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import analysis_fps
 from faceloom.curation.ledger import manifest_rows, read_fragments
@@ -70,7 +71,7 @@ def reselect(
                 same, selection = True, Selection()
             else:
                 selection = None if same else _selected(clip, tables, question.config)
-            found = list(_samples(clip, before, selection))
+            found = list(_samples(clip, before, selection, question.config))
             outlook.add(_outlook(before, found, [] if same else _open(before, selection)))
             samples += found
     return answers
@@ -95,7 +96,9 @@ def _is_sampled_alike(part: Part, config: CurationConfig) -> bool:
     return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None
 
 
-def _samples(clip: Clip, before: Sequence[Stretch], selection: Selection | None) -> Iterator[Foreseen]:
+def _samples(
+    clip: Clip, before: Sequence[Stretch], selection: Selection | None, config: CurationConfig
+) -> Iterator[Foreseen]:
     """Those of ``selection``, then those that it lacks. Without one, all stay."""
     had = {(each["t0_s"], each["t1_s"], each["lane"]): each["sample"] for each in before if each["outcome"] == "kept"}
     if selection is not None:
@@ -105,7 +108,22 @@ def _samples(clip: Clip, before: Sequence[Stretch], selection: Selection | None)
             where = kept[name].t0_s, kept[name].t1_s, kept[name].lane
             yield Foreseen("same" if had.pop(where, None) else "new", name, clip.source_key, *where, measures)
     for where, name in had.items():
-        yield Foreseen("same" if selection is None else "gone", name, clip.source_key, *where)
+        if selection is None:
+            yield Foreseen("same", name, clip.source_key, *where)
+        else:
+            yield Foreseen("gone", name, clip.source_key, *where, why=_why(*where, selection, config))
+
+
+def _why(t0_s: float, t1_s: float, lane: int, selection: Selection, config: CurationConfig) -> str:
+    """What has become of the middle of a sample, unless another sample has it."""
+    middle_s = (t0_s + t1_s) / 2
+    now = (
+        each for each in selection.stretches or () if each.lane in (lane, None) and each.t0_s <= middle_s < each.t1_s
+    )
+    lost = next((each for each in now if each.outcome != "kept"), None)
+    if lost is None:
+        return ""
+    return "not analysed with these settings" if lost.rule == NOT_ANALYSED.rule else reason(vars(lost), config)
 
 
 def _open(before: Sequence[Stretch], selection: Selection | None) -> list[Span]:

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 class Foreseen:
     """A sample of the time ``[t0_s, t1_s)`` of one person, which is ``new``, the ``same`` as now, or ``gone``.
 
-    ``unseen`` names the measures that would still have to see it, and may reject it.
+    ``unseen`` names the measures that would still have to see it, and may reject it. ``why`` is the reason for one that is
+    gone, unless other samples take its place.
     """
 
     fate: str
@@ -18,6 +19,7 @@ class Foreseen:
     t1_s: float
     lane: int | None
     unseen: tuple[str, ...] = ()
+    why: str = ""
 
 
 @dataclass

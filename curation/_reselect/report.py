@@ -4,7 +4,7 @@ import codecs
 import csv
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, astuple, dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
 
@@ -66,9 +66,9 @@ class SelectionReport:
             yield f"open: {amount(outlook.open_s, whole_s)} without a sample were not analysed far enough to tell"
         yield from (f"note: {message}" for message in outlook.damage[:1])
         for each in self.first:
-            unseen = "  (open)" if each.unseen else ""
+            note = "  (open)" if each.unseen else f": {each.why}" if each.why else ""
             span = f"{clock(each.t0_s)} to {clock(each.t1_s)}"
-            yield f"  {each.fate:4} {each.clip_id}  {each.source_key}, {span}, lane {each.lane}{unseen}"
+            yield f"  {each.fate:4} {each.clip_id}  {each.source_key}, {span}, lane {each.lane}{note}"
         if (more := outlook.fates["new"] + outlook.fates["gone"] - len(self.first)) and self.first:
             yield f"  and {more} more; --samples FILE lists all"
 
@@ -100,5 +100,5 @@ def report_selection(
 
 
 def _cells(sample: Foreseen) -> list[object]:
-    *cells, unseen = astuple(sample)
-    return [guarded(cell) if isinstance(cell, str) else cell for cell in (*cells, " ".join(unseen))]
+    cells = asdict(sample) | {"unseen": " ".join(sample.unseen)}
+    return [guarded(cell) if isinstance(cell, str) else cell for cell in cells.values()]

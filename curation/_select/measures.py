@@ -162,7 +162,7 @@ class StoredMeasure:
     def spoken(self, shot: Shot) -> np.ndarray | None:
         """As :meth:`Ready.spoken`."""
         if not self._transcribes:
-            return None
+            return None if self.ready is None else self.ready.spoken(shot)
         inputs = [self.kind.identity, shot.times_s, shot.fps]
         if self._listener is not None:
             return self.store.note(SPEECH, inputs, self._listener.spoken(shot))
