@@ -93,11 +93,13 @@ def flipped_residual(main: np.ndarray, other: np.ndarray, mirrored: np.ndarray) 
     return float(np.linalg.norm(a - fitted, axis=1).mean() / np.ptp(a[:, 0]))
 
 
-@lru_cache(maxsize=1)
 def opposite_points(canonical: CanonicalFace) -> np.ndarray:
     """For each of the 468 points of the mesh, the one on the other side of the face."""
     flipped = canonical.vertices * [-1, 1, 1]
     return np.asarray(np.linalg.norm(flipped[:, None] - canonical.vertices[None], axis=2).argmin(axis=1))
+
+
+_opposite_points_once = lru_cache(maxsize=1)(opposite_points)
 
 
 def _is_still(faces: list[Face], size: tuple[int, int], config: BystanderConfig) -> bool:
@@ -117,7 +119,7 @@ def _is_mirror(
     pairs = [(main, face) for look, face in track.items() if (main := cast.main[look]) is not None]
     if len(pairs) < config.min_looks:
         return False
-    mirrored = opposite_points(canonical)
+    mirrored = _opposite_points_once(canonical)
     meshes = ([face.points[:MESH_POINTS, :2] * size for face in pair] for pair in pairs)
     residual = float(np.median([flipped_residual(main, other, mirrored) for main, other in meshes]))
     if residual < config.max_mirror_residual:

@@ -12,7 +12,6 @@ from rich.console import Console
 from faceloom.building._request import Request
 from faceloom.config import load
 from faceloom.curation._audio.said import TRANSCRIPT, WORDS_COLUMN
-from faceloom.curation.adding._columns.api import carry_out
 from faceloom.curation.adding._columns.plan import measuring_config, plan_measures
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports.targets import target_of
@@ -64,6 +63,8 @@ class LateTranscripts:
             plans = plan_measures(self.dataset, self._settings(config))
             if not whole:
                 console.print("transcribing the samples, so that prompts get their words", highlight=False)
+                from faceloom.curation.adding._columns.api import carry_out  # imports DuckDB
+
                 carry_out(plans, console, address)
         except UserError as error:  # `build` has no option --replace
             again = f"run: faceloom measure {self.dataset} --measure {TRANSCRIPT} --replace"

@@ -192,6 +192,7 @@ class Engine(Generic[ItemT, ResultT]):
             ready, _ = ray.wait(waiting, num_returns=1, timeout=_TICK_S) if waiting else ([], [])
             for ref in ready:
                 self._came(ref)
+            self._write_complete()  # an interruption from here on finishes what is being written
             now = time.monotonic()
             if now - self._ticked >= _TICK_S:
                 self._ticked = now
