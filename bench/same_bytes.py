@@ -14,6 +14,7 @@ import argparse
 import csv
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 _HERE = Path(__file__).parents[1]
 _VIDEOS, _BOXES = "VIDEOS", "boxes.csv"
 _NOT_COMPARED = ("telemetry", "analysis", "audit.html")
+_SEAL = re.compile(rb"\A# Written by Faceloom \(\w+\)")
 _MARK = ".same_bytes"
 """Says that a folder is ours, so that what is in it may be replaced."""
 
@@ -150,10 +152,11 @@ class Outputs:
 def digests(folder: Path) -> dict[str, str]:
     """sha256 of each file that is compared, by its path in ``folder``.
 
-    The configurations of trainers name files by their absolute paths, so the path of ``folder`` itself does not count.
+    The configurations of trainers name files by their absolute paths, so the path of ``folder`` itself does not count,
+    nor does the checksum in their first line, which covers it.
     """
     return {
-        str(name): sha256(path.read_bytes().replace(bytes(folder), b"")).hexdigest()
+        str(name): sha256(_SEAL.sub(b"", path.read_bytes().replace(bytes(folder), b""))).hexdigest()
         for path in sorted(folder.rglob("*"))
         if path.is_file() and not set((name := path.relative_to(folder)).parts).intersection(_NOT_COMPARED)
     }
