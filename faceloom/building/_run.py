@@ -262,7 +262,7 @@ class Build:
             with logs.log_file(log, command="export"), progress_display(self._console, "exporting") as report:
                 runner = ExportRunner(plan, report, self._checksums())
                 runner.run(resources)
-            if request.reuse is not None:
+            if runner._copied:
                 self._say([f"took over {counted(runner._copied, 'exported clip')} from {request.reuse}"])
         exported = sum(table["outcome"].to_pylist().count("exported") for table in read_outcomes(plan.out, plan.parts))
         return exported, list(outcome_lines(plan, read_outcomes(plan.out, plan.parts)))
