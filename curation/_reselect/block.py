@@ -114,7 +114,7 @@ def _samples(
             yield Foreseen("gone", name, clip.source_key, *where, why=_why(*where, selection, config))
 
 
-def _why(t0_s: float, t1_s: float, lane: int, selection: Selection, config: CurationConfig) -> str:
+def _why(t0_s: float, t1_s: float, lane: int | None, selection: Selection, config: CurationConfig) -> str:
     """What has become of the middle of a sample, unless another sample has it."""
     middle_s = (t0_s + t1_s) / 2
     now = (
