@@ -5,6 +5,8 @@ extends: quick
 curate:
   video:
     piece_s: 60                  # default 0; long videos are decided in pieces, side by side
+  edits:
+    find: true                   # default false; no clip spans a jump cut, a flash or a transition
   character:
     each: true                   # default false; every person gets a lane
     silhouettes: true            # default false

@@ -16,6 +16,7 @@ from faceloom.curation._select.window import WindowConfig
 from faceloom.curation._vision.bystanders import BystanderConfig
 from faceloom.curation._vision.character import CharacterConfig
 from faceloom.curation._vision.continuity import ContinuityConfig
+from faceloom.curation._vision.edits import EditConfig
 from faceloom.curation._vision.faces import CensusConfig
 from faceloom.curation._vision.identity import IdentityCheckConfig
 from faceloom.curation._vision.insets import InsetConfig
@@ -116,6 +117,7 @@ class CurationConfig(Section):
     video: VideoConfig = VideoConfig()
     shots: ShotConfig = ShotConfig()
     continuity: ContinuityConfig = ContinuityConfig()
+    edits: EditConfig = Field(EditConfig(), exclude_if=lambda edits: edits == EditConfig())
     census: CensusConfig = CensusConfig()
     character: CharacterConfig = CharacterConfig()
     bystanders: BystanderConfig = BystanderConfig()

@@ -1,7 +1,7 @@
 """One followed face with all that is known around it: what the analysis hands to the selection."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
@@ -11,8 +11,10 @@ from faceloom.curation._analyse.per_frame import PerFrame, Span
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.neighbours import Neighbour
+from faceloom.curation._vision.changes import Changes
+from faceloom.curation._vision.edits import EditConfig, find_edits
 from faceloom.curation._vision.silhouettes import Silhouettes
-from faceloom.curation._vision.spans import stretches
+from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
 
@@ -22,7 +24,7 @@ class FollowedClip:
     """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
 
     ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out,
-    and the ``silhouettes`` where they can.
+    and the ``silhouettes`` where they can. ``changes`` are those of every source frame of the clip's part.
     """
 
     clip_id: str
@@ -33,6 +35,7 @@ class FollowedClip:
     canonical: CanonicalFace
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
+    changes: Changes | None = None
 
     @cached_property
     def _per_frame(self) -> PerFrame:
@@ -42,6 +45,17 @@ class FollowedClip:
         """Stretches in which the face was followed, within one shot and without a second character."""
         edges = np.concatenate([[False], np.diff(self.clear.astype(np.int8)) != 0])
         return stretches(self.track.record.found & self.clear, self.track.starts | edges, max_gap)
+
+
+def split_at_edits(clip: FollowedClip, config: EditConfig) -> FollowedClip:
+    """``clip`` with a new shot after each jump cut, and in each frame of a flash or transition, if they are searched for."""
+    if clip.changes is None or not config.find:
+        return clip
+    track = clip.track
+    edits = find_edits(clip.changes, clip.sampling.times_s, clip._per_frame.boxes, clip.census.content, config)
+    found = edits.jumps | edits.bursts
+    new = sum(not track.starts[start:stop].any() for start, stop in runs_of(found))
+    return replace(clip, track=replace(track, starts=track.starts | found, cuts=track.cuts + new))
 
 
 def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -> dict[str, float]:

@@ -1,8 +1,9 @@
 """All that the analysis asks of a clip's frames. Each answer comes from the store, or else from decoding and a network."""
 
 import math
+from collections import deque
 from collections.abc import Iterator, Sequence
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 import numpy as np
@@ -13,10 +14,11 @@ from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
 from faceloom.curation._analyse.store import Store, digest
-from faceloom.curation._analyse.tables import CENSUS, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, PANELS, SHOTS, TRACKS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import Sightings, _reader_for, sight
 from faceloom.curation._clock import StepClock
+from faceloom.curation._vision.changes import ChangeFinder, Changes
 from faceloom.curation._vision.character import Cast
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.panels import panel_of
@@ -42,6 +44,7 @@ class Footage:
         self.whole = self.reader = self._new_reader()
         """``whole`` reads the whole part, and ``reader`` the current shot."""
         self._was_transparent = False
+        self._watcher = ChangeFinder(self._size)
 
     @property
     def transparent(self) -> bool:
@@ -58,10 +61,25 @@ class Footage:
         sampling, config = self.part.sampling, self._config.shots
 
         def find() -> list[tuple[int, int]]:
-            return find_shots(self.reader.frames(sampling.indices, keep=sampling.indices), sampling.fps, config)
+            frames = self._watched() if self._watches else self.reader.frames(sampling.indices, keep=sampling.indices)
+            return find_shots(frames, sampling.fps, config)
 
         with self._clock.step("shots"):
             return self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
+
+    @cached_property
+    def changes(self) -> Changes | None:
+        """Those of every source frame of the part; None if the settings need none."""
+
+        def find() -> Changes:
+            if not len(self._watcher):  # else the search for shots has seen them
+                deque(self._watched(), maxlen=0)
+            return self._watcher.changes()
+
+        if not self._watches:
+            return None
+        with self._clock.step("shots"):
+            return self.store.get(CHANGES, self._shown(self.part.sampling), find)
 
     def begin_shot(self) -> None:
         """If the whole part is too large to be kept in memory, a shot may still fit, in place of the last one."""
@@ -145,6 +163,13 @@ class Footage:
     @property
     def _size(self) -> tuple[int, int]:
         return self.part.probed.width, self.part.probed.height
+
+    @property
+    def _watches(self) -> bool:
+        return self._config.edits.find
+
+    def _watched(self) -> Iterator[np.ndarray]:
+        return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)
 
     def _shown(self, sampling: Sampling) -> list[Any]:
         return [sampling.times_s, sampling.fps, self._size]

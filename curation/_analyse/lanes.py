@@ -10,7 +10,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation._analyse.census import Census, census_statistics, clear_of_others, whole_census
-from faceloom.curation._analyse.followed import FollowedClip, track_statistics
+from faceloom.curation._analyse.followed import FollowedClip, split_at_edits, track_statistics
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.onlookers import onlookers
@@ -142,7 +142,7 @@ class Analyst:
         seen = self.footage.sightings(sampling, census.cast, one_shot=self.clip.single_shot is True)
         with self.clock.step("landmarks"):
             track = track_of(seen, self.canonical, config)
-        followed = FollowedClip(self.clip.clip_id, sampling, census, clear, track, self.canonical)
+        followed = self._split(FollowedClip(self.clip.clip_id, sampling, census, clear, track, self.canonical))
         hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
         others = [] if hopeless else onlookers([census], sampling, self.footage, self.canonical, config)
         yield ShotAnalysis([replace(lane, followed=followed)], others)
@@ -189,19 +189,24 @@ class Analyst:
         if broken := first_failure(statistics | own, config):
             return replace(lane, ended=broken, cause=own)
         one_shot = self.clip.single_shot is True or panel is None  # a panel may have cuts of its own
-        try:
-            seen = self.footage.sightings(sampling, census.cast, one_shot=one_shot, panel=panel)
-        except NotAnalysed:
-            return replace(lane, ended=NOT_ANALYSED)
-        with self.clock.step("landmarks"):
-            track = track_of(seen, self.canonical, config)
         # The name seeds the crop, which is the same within a lane.
         name = f"{self.clip.clip_id}:{lane.number}:{sampling.indices[0]}"
-        beside = person.neighbours, person.silhouettes
-        followed = FollowedClip(name, sampling, census, clear, track, self.canonical, *beside)
+        try:
+            seen = self.footage.sightings(sampling, census.cast, one_shot=one_shot, panel=panel)
+            with self.clock.step("landmarks"):
+                track = track_of(seen, self.canonical, config)
+            beside = person.neighbours, person.silhouettes
+            followed = self._split(FollowedClip(name, sampling, census, clear, track, self.canonical, *beside))
+        except NotAnalysed:
+            return replace(lane, ended=NOT_ANALYSED)
         statistics = statistics | track_statistics(followed, 0, config)
         del statistics["windows"]  # they are not counted in advance
         return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
+
+    def _split(self, followed: FollowedClip) -> FollowedClip:
+        """``followed`` with the changes of every frame, and split at the edits that they show."""
+        followed = replace(followed, changes=self.footage.changes)
+        return followed if self.clip.single_shot else split_at_edits(followed, self.config.edits)
 
     def _lane(
         self,

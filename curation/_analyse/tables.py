@@ -10,6 +10,7 @@ from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.store import Row, Table
 from faceloom.curation._analyse.track import Sightings
+from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
@@ -67,6 +68,25 @@ SHOTS: Table[list[tuple[int, int]]] = Table(
     {"spans": _INTS},
     lambda spans: {"spans": np.array(spans)},
     lambda row: [(start, stop) for start, stop in row["spans"].reshape(-1, 2).tolist()],
+)
+
+
+def _encode_changes(changes: Changes) -> Row:
+    (width, height), (_, rows, columns) = changes.size, changes.change.shape
+    return {**vars(changes), "width": width, "height": height, "rows": rows, "columns": columns}
+
+
+def _decode_changes(row: Row) -> Changes:
+    cells = (row[name].reshape(-1, row["rows"], row["columns"]) for name in ("change", "surprise"))
+    return Changes(row["times_s"], (row["width"], row["height"]), *cells)
+
+
+CHANGES: Table[Changes] = Table(
+    "changes",
+    1,
+    {"times_s": _DOUBLES, **_SIZE, "rows": pa.int32(), "columns": pa.int32(), "change": _BYTES, "surprise": _BYTES},
+    _encode_changes,
+    _decode_changes,
 )
 
 _FACE = pa.struct(

@@ -6,7 +6,7 @@ Frames are decoded one after the other and given away at once, so that memory do
 import stat
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +15,7 @@ from typing import Any
 import av
 import numpy as np
 from av.sidedata.sidedata import Type
+from av.video.reformatter import VideoReformatter
 from pydantic import Field
 
 from faceloom.config import Section
@@ -450,6 +451,25 @@ class FrameReader:
         for index in wanted:
             yield self._pixels(self._kept[index], index)
 
+    def _frames_watched(
+        self, indices: np.ndarray, size: tuple[int, int], watch: Callable[[float, np.ndarray], None]
+    ) -> Iterator[np.ndarray]:
+        """As :meth:`frames`, keeping them. ``watch`` gets every frame from the first of them to the last.
+
+        It takes the frame's time, and its luma as uint8 ``[h, w]`` in ``size`` (width, height).
+        """
+        repeats, shrinker = Counter(indices.tolist()), VideoReformatter()
+        keeps = self._can_keep(len(repeats.keys() | self._kept.keys()))
+        every = [*range(int(indices[0]), int(indices[-1]) + 1)]
+        width, height = size[::-1] if self._probe.rotation_deg % 180 else size
+        for index, frame in self._decoded(every, {*every} - repeats.keys()):
+            small = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
+            watch(float(self._probe.pts_s[index]), self._upright(small.to_ndarray()))
+            if index in repeats:
+                if keeps:
+                    self._kept[index] = frame
+                yield from [self._pixels(frame, index)] * repeats[index]
+
     def _has(self, indices: Sequence[int] | np.ndarray) -> bool:
         return all(index in self._kept for index in indices)
 
@@ -475,15 +495,18 @@ class FrameReader:
                     yield pixels
 
     def _pixels(self, frame: av.VideoFrame, index: int) -> np.ndarray:
-        pixels = self._in_rgb(frame)
-        if self._probe.mirrored:
-            pixels = pixels[::-1]
-        if self._probe.mirrored or self._probe.rotation_deg:
-            pixels = np.ascontiguousarray(np.rot90(pixels, self._probe.rotation_deg // 90))
+        pixels = self._upright(self._in_rgb(frame))
         shown = size = self._probe.width, self._probe.height
         if self._probe.parts:
             shown = _displayed(frame.width, frame.height, _part_at(self._probe, index).aspect, self._probe.rotation_deg)
         return fitted(pixels, shown, size)
+
+    def _upright(self, pixels: np.ndarray) -> np.ndarray:
+        if self._probe.mirrored:
+            pixels = pixels[::-1]
+        if self._probe.mirrored or self._probe.rotation_deg:
+            pixels = np.ascontiguousarray(np.rot90(pixels, self._probe.rotation_deg // 90))
+        return pixels
 
     def _decoded(self, wanted: list[int], optional: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
         """The frames at ``wanted``, ascending and without repeats, each with its index.

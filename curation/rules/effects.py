@@ -139,7 +139,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "clear_run_s", "single_run_s", "windows"),
         only=statistic("contested_share") > 0,
     ),
-    Effect(("shots",), "measurement", "decides where a shot ends", stale=_measured_from("track")),
+    Effect(("shots", "edits"), "measurement", "decides where a shot ends", stale=_measured_from("track")),
     # Not for every clip: faceloom.curation._vision.leap_marks tells for which.
     Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),
     Effect(

@@ -1,0 +1,103 @@
+"""How each frame of the source differs from the one before, in a grid of cells. Edits and overlays show there."""
+
+from dataclasses import dataclass, replace
+
+import cv2
+import numpy as np
+
+from faceloom.landmarks.landmarker import Box
+
+_CELLS = 32 * 18
+_CELL_PX = 8
+_STEPS = 4  # per level, in the stored bytes
+_MOST_WEIGHT = 2.0
+"""A frame may move twice as far as each of its neighbours, as where a change of the frame rate has dropped one."""
+
+
+@dataclass(frozen=True)
+class Changes:
+    """The N source frames at ``times_s``, which have this ``size`` in px, each in R × C cells.
+
+    ``change[N, R, C]`` is the root mean square of the difference from the frame before. ``surprise[N, R, C]`` is the part of
+    it that the differences just before and after do not explain: smooth motion has little. Both are uint8, in quarters of a
+    grey level, and 0 for the first frame.
+    """
+
+    times_s: np.ndarray
+    size: tuple[int, int]
+    change: np.ndarray
+    surprise: np.ndarray
+
+    @property
+    def fps(self) -> float:
+        """The median frame rate; 0 for a single frame."""
+        step = float(np.median(np.diff(self.times_s))) if len(self.times_s) > 1 else 0.0
+        return 1 / step if step > 0 else 0.0
+
+    def between(self, start_s: float, stop_s: float) -> "Changes":
+        """The frames from ``start_s`` to ``stop_s``, with both. What happens before the first of them is left out."""
+        part = slice(self.times_s.searchsorted(start_s), self.times_s.searchsorted(stop_s, "right"))
+        change, surprise = self.change[part].copy(), self.surprise[part].copy()
+        change[:1] = surprise[:1] = 0
+        return replace(self, times_s=self.times_s[part], change=change, surprise=surprise)
+
+    def cells(self, box: Box) -> tuple[slice, slice]:
+        """The rows and columns that ``box`` (source px) touches; at least one cell."""
+        grid = np.array(self.change.shape[:0:-1])
+        low = np.floor(np.array([box.x0, box.y0]) * grid / self.size).clip(0, grid - 1).astype(int)
+        high = np.ceil(np.array([box.x1, box.y1]) * grid / self.size).clip(low + 1, grid).astype(int)
+        return slice(low[1], high[1]), slice(low[0], high[0])
+
+
+def levels(stored: np.ndarray) -> np.ndarray:
+    """Part of :attr:`Changes.change` or :attr:`Changes.surprise` in grey levels, as float32."""
+    return np.asarray(stored / np.float32(_STEPS))
+
+
+class ChangeFinder:
+    """Measures :class:`Changes` of frames with ``size`` (width, height). They are added one by one, shrunk to ``shape``."""
+
+    def __init__(self, size: tuple[int, int]) -> None:
+        scale = (_CELLS / (size[0] * size[1])) ** 0.5
+        self._size, self._grid = size, (max(1, round(size[0] * scale)), max(1, round(size[1] * scale)))
+        self.shape = self._grid[0] * _CELL_PX, self._grid[1] * _CELL_PX
+        self._times_s: list[float] = []
+        self._change: list[np.ndarray] = []
+        self._surprise: list[np.ndarray] = []
+        self._last: np.ndarray | None = None
+        self._before = self._now = np.zeros((self.shape[1] // 2, self.shape[0] // 2), np.float32)
+
+    def __len__(self) -> int:
+        return len(self._times_s)
+
+    def add(self, time_s: float, grey: np.ndarray) -> None:
+        """Add the next frame, uint8 ``[h, w]``."""
+        smooth = np.asarray(cv2.pyrDown(grey.astype(np.float32)))  # without grain, and the encoder's noise
+        if self._last is not None:
+            self._measure(smooth - self._last)
+        self._last = smooth
+        self._times_s.append(time_s)
+
+    def changes(self) -> Changes:
+        """Those of all frames that were added, of which there must be one. Ends the search."""
+        self._measure(np.zeros_like(self._now))
+        return Changes(np.array(self._times_s), self._size, np.stack(self._change), np.stack(self._surprise))
+
+    def _measure(self, after: np.ndarray) -> None:
+        """Fit the current difference with its two neighbours, in each cell by least squares, and move on."""
+        before, now = self._before, self._now
+        products = np.dstack([now * now, now * before, now * after, before * before, before * after, after * after])
+        means = np.asarray(cv2.resize(products, self._grid, interpolation=cv2.INTER_AREA))
+        nn, nb, na, bb, ba, aa = np.moveaxis(means, 2, 0)
+        ridge = 0.05 * nn + 0.1
+        determinant = (bb + ridge) * (aa + ridge) - ba * ba
+        b = np.clip((nb * (aa + ridge) - na * ba) / determinant, 0, _MOST_WEIGHT)
+        a = np.clip((na * (bb + ridge) - nb * ba) / determinant, 0, _MOST_WEIGHT)
+        left = nn - 2 * (b * nb + a * na - a * b * ba) + b * b * bb + a * a * aa
+        self._change.append(_stored(nn))
+        self._surprise.append(_stored(np.clip(left, 0, nn)))
+        self._before, self._now = now, after
+
+
+def _stored(squares: np.ndarray) -> np.ndarray:
+    return np.asarray(np.minimum(np.sqrt(squares) * _STEPS + 0.5, 255), np.uint8)

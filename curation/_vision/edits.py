@@ -1,0 +1,97 @@
+"""Finds the edits that leave a face in its place: jump cuts, flashes, wipes and zoom transitions.
+
+They need every frame of the source. At twelve a second, a person moves as far between two frames as across a jump cut.
+"""
+
+from dataclasses import dataclass
+
+import cv2
+import numpy as np
+from pydantic import Field
+
+from faceloom.config import Section
+from faceloom.curation._vision.changes import Changes, levels
+from faceloom.curation._vision.spans import runs_of
+from faceloom.landmarks.landmarker import Box, Region
+
+
+class EditConfig(Section):
+    """When a change in the picture is an edit. No window spans one."""
+
+    find: bool = False
+    """Whether every frame of the source is searched for jump cuts, flashes, wipes and zoom transitions."""
+    min_jump: float = Field(0.34, gt=0)
+    """Minimum jump of head and body at a jump cut: by how much their sudden change exceeds any in the 0.2 s before and
+    after, as the mean logarithm of that factor. Captions that change beside the person do not count."""
+    min_burst: float = Field(6.0, gt=0)
+    """Minimum change of more than half of the picture in a flash or transition, in grey levels per frame at 30 fps."""
+    min_burst_ratio: float = Field(4.0, gt=0)
+    """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
+
+
+_BODY = np.array([-1.0, -0.4, 1.0, 1.3])  # beyond the face's box, in its widths and heights
+_NEAR_S, _LEAST_NEAR = 0.2, 6
+"""What a frame is compared with on each side. Frames that a change of the rate has dropped or repeated recur within that."""
+_NOISE = 0.6  # levels
+_USUAL_S = 2.0
+_TAIL = 0.3  # a transition lasts for as long as it has this share of the least change
+_BLOCK = 1024  # frames at a time, because an hour of them is large as float32
+
+
+@dataclass(frozen=True)
+class Edits:
+    """Of T analysed frames: ``jumps[T]`` follow a jump cut, and ``bursts[T]`` follow frames of a flash or transition."""
+
+    jumps: np.ndarray
+    bursts: np.ndarray
+
+
+def find_edits(changes: Changes, times_s: np.ndarray, faces: np.ndarray, picture: Region, config: EditConfig) -> Edits:
+    """The edits in front of each analysed frame at ``times_s[T]``.
+
+    ``faces[T, 4]`` are the boxes of a face (x0, y0, x1, y1; NaN without it) in the ``picture``, both in source px.
+    """
+    changes = changes.between(times_s[0], times_s[-1])
+    following = np.minimum(times_s.searchsorted(changes.times_s), len(times_s) - 1)
+    jumps, bursts = np.zeros((2, len(times_s)), bool)
+    jumps[following[jump_scores(changes, faces[following]) >= config.min_jump]] = True
+    bursts[following[_bursts(changes, picture, config)]] = True
+    jumps[0] = bursts[0] = False
+    return Edits(jumps & ~bursts, bursts)
+
+
+def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
+    """For each frame, the measure that ``edits.min_jump`` limits; 0 where ``faces[N, 4]`` is NaN.
+
+    Each cell is compared with itself, so a hand that waves does not hide a jump of the head, and a blink is only a few cells.
+    """
+    near = max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
+    others = np.ones((2 * near + 1, 1), np.uint8)
+    others[near] = 0
+    bodies = faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * _BODY
+    scores = np.zeros(len(faces))
+    for start in range(0, len(faces), _BLOCK):
+        first = max(0, start - near)
+        surprise = changes.surprise[first : start + _BLOCK + near]
+        around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
+        excess = np.log(np.maximum((levels(surprise) + _NOISE) / (levels(around) + _NOISE), 1))
+        for at in start + np.flatnonzero(np.isfinite(bodies[start : start + _BLOCK, 0])):
+            scores[at] = excess[at - first][changes.cells(Box(*bodies[at]))].mean()
+    return scores
+
+
+def _bursts(changes: Changes, picture: Region, config: EditConfig) -> np.ndarray:
+    """The frames in which most of the ``picture`` changes far more than usual, with those that lead in and out; ``[N]``."""
+    x, y, width, height = picture
+    rows, columns = changes.cells(Box(x, y, x + width, y + height))
+    fps = changes.fps or 30.0
+    middle = levels(np.median(changes.change[:, rows, columns], axis=(1, 2))) * max(1.0, fps / 30)
+    reach, found = round(_USUAL_S * fps), np.zeros(len(middle), bool)
+    for start, stop in runs_of(middle >= _TAIL * config.min_burst):
+        for at in start + np.flatnonzero(middle[start:stop] >= config.min_burst):
+            usual = float(np.median(middle[max(0, at - reach) : at + reach + 1]))
+            if middle[at] >= config.min_burst_ratio * usual:
+                lasts = runs_of(middle[start:stop] >= 2 * usual)
+                first, end = next((run for run in lasts if run[0] <= at - start < run[1]), (at - start, at - start + 1))
+                found[start + first : start + end] = True
+    return found
