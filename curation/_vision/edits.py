@@ -20,16 +20,18 @@ class EditConfig(Section):
 
     find: bool = False
     """Whether every frame of the source is searched for jump cuts, flashes, wipes and zoom transitions."""
-    min_jump: float = Field(0.34, gt=0)
+    min_jump: float = Field(0.32, gt=0)
     """Minimum jump of head and body at a jump cut: by how much their sudden change exceeds any in the 0.2 s before and
-    after, as the mean logarithm of that factor. Captions that change beside the person do not count."""
+    after, as the mean logarithm of that factor. Captions that change do not count."""
     min_burst: float = Field(6.0, gt=0)
     """Minimum change of more than half of the picture in a flash or transition, in grey levels per frame at 30 fps."""
     min_burst_ratio: float = Field(4.0, gt=0)
     """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
 
 
-_BODY = np.array([-1.0, -0.4, 1.0, 1.3])  # beyond the face's box, in its widths and heights
+_HEAD, _BODY = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])
+"""How far they reach beyond the face's box, in its widths and heights."""
+_BODY_OVER_HEAD = 1.5  # if the head stays, what changes in front of the body is a caption
 _NEAR_S, _LEAST_NEAR = 0.2, 6
 """What a frame is compared with on each side. Frames that a change of the rate has dropped or repeated recur within that."""
 _NOISE = 0.6  # levels
@@ -68,7 +70,7 @@ def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
     near = max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
     others = np.ones((2 * near + 1, 1), np.uint8)
     others[near] = 0
-    bodies = faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * _BODY
+    heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY))
     scores = np.zeros(len(faces))
     for start in range(0, len(faces), _BLOCK):
         first = max(0, start - near)
@@ -76,7 +78,11 @@ def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
         around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
         excess = np.log(np.maximum((levels(surprise) + _NOISE) / (levels(around) + _NOISE), 1))
         for at in start + np.flatnonzero(np.isfinite(bodies[start : start + _BLOCK, 0])):
-            scores[at] = excess[at - first][changes.cells(Box(*bodies[at]))].mean()
+            head, body = (excess[at - first][changes.cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies))
+            scores[at] = min(body, _BODY_OVER_HEAD * head)
+    # With neighbours on one side only, ordinary motion scores up to twice as high.
+    scores[: near + 1] /= 2
+    scores[near + 1 :][-near:] /= 2
     return scores
 
 
