@@ -10,6 +10,10 @@ curate:
   character:
     each: true                   # default false; every person gets a lane
     silhouettes: true            # default false
+  overlays:
+    find: true                   # default false; crops leave out captions, logos, slides and filler
+  export:
+    framing: auto                # default wide
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4

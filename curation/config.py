@@ -21,6 +21,7 @@ from faceloom.curation._vision.faces import CensusConfig
 from faceloom.curation._vision.identity import IdentityCheckConfig
 from faceloom.curation._vision.insets import InsetConfig
 from faceloom.curation._vision.motion import MotionConfig
+from faceloom.curation._vision.overlays import OverlayConfig
 from faceloom.curation._vision.quality import QualityConfig
 from faceloom.curation._vision.shots import ShotConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig
@@ -122,6 +123,7 @@ class CurationConfig(Section):
     character: CharacterConfig = CharacterConfig()
     bystanders: BystanderConfig = BystanderConfig()
     inset: InsetConfig = InsetConfig()
+    overlays: OverlayConfig = Field(OverlayConfig(), exclude_if=lambda overlays: overlays == OverlayConfig())
     occlusion: OcclusionConfig = OcclusionConfig()
     text: TextConfig = Field(TextConfig(), exclude_if=lambda text: text == TextConfig())
     identity_check: IdentityCheckConfig = IdentityCheckConfig()

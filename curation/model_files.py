@@ -4,6 +4,7 @@ from faceloom.curation._features.face_tokens import fetch_encoder
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE
 from faceloom.curation.config import CurationConfig, built_in, own_measures
+from faceloom.curation.measure.text import TEXT_FILES
 
 
 def fetch_large_models(config: CurationConfig) -> None:
@@ -23,6 +24,7 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
     return {
         **census_weights(config),
         **_silhouette_weights(config),
+        **_overlay_weights(config),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
     }
@@ -40,6 +42,10 @@ def census_weights(config: CurationConfig) -> dict[str, str]:
 
 def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
     return {SEGMENTATION_FILE: "character.silhouettes"} if config.character.silhouettes else {}
+
+
+def _overlay_weights(config: CurationConfig) -> dict[str, str]:
+    return dict.fromkeys(TEXT_FILES if config.overlays.find else (), "overlays.find")
 
 
 def flow_weights(config: CurationConfig) -> dict[str, str]:

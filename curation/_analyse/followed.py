@@ -13,6 +13,7 @@ from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.edits import EditConfig, find_edits
+from faceloom.curation._vision.overlays import Overlay
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.curation.config import CurationConfig
@@ -24,7 +25,7 @@ class FollowedClip:
     """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
 
     ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out,
-    and the ``silhouettes`` where they can. ``changes`` are those of every source frame of the clip's part.
+    and the ``silhouettes`` and ``overlays`` where they can. ``changes`` are those of every source frame of the clip's part.
     """
 
     clip_id: str
@@ -36,6 +37,12 @@ class FollowedClip:
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
     changes: Changes | None = None
+    overlays: Sequence[Overlay] | None = None
+
+    @cached_property
+    def _shapes(self) -> dict[Span, tuple[int, int]]:
+        """The size of each shot's crops, once it is chosen."""
+        return {}
 
     @cached_property
     def _per_frame(self) -> PerFrame:

@@ -14,18 +14,21 @@ from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
 from faceloom.curation._analyse.store import Store, digest
-from faceloom.curation._analyse.tables import CENSUS, CHANGES, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, OVERLAYS, PANELS, SHOTS, TRACKS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import Sightings, _reader_for, sight
 from faceloom.curation._clock import StepClock
 from faceloom.curation._vision.changes import ChangeFinder, Changes
 from faceloom.curation._vision.character import Cast
 from faceloom.curation._vision.insets import InsetFinder
+from faceloom.curation._vision.lettering import follow_lettering
+from faceloom.curation._vision.overlays import Overlay, look_positions, overlays_of
+from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.model_files import _silhouette_weights, census_weights
+from faceloom.curation.model_files import _overlay_weights, _silhouette_weights, census_weights
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -120,9 +123,12 @@ class Footage:
         def borders(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
             def find() -> tuple[Region, float]:
                 panel = content if others is None else panel_of(seen_edges(), face, others, content)
+                if unwrapped:
+                    panel = own_picture(seen_edges(), face, panel)
                 return panel, seen_edges().support(face, panel)
 
-            return self.store.get(PANELS, [shown, face, others, content], find)
+            unwrapped = ["own picture"] if others is not None and config.overlays.find else []
+            return self.store.get(PANELS, [shown, face, others, content, *unwrapped], find)
 
         shown = digest([times_s, self._size])
         inputs: list[object] = [shown, self._networks(), config.census.model_dump(mode="json", exclude={"fps", "rest"})]
@@ -130,6 +136,25 @@ class Footage:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
         return self.store.get(CENSUS, inputs, look, usable), borders
+
+    def overlays(self, sampling: Sampling, looks: Looks) -> list[Overlay] | None:
+        """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for."""
+        if not self._config.overlays.find or (changes := self.changes) is None:
+            return None
+        faces = [[face.box for face in present] for present in looks.faces]
+
+        def find() -> list[Overlay]:
+            assert self._tools is not None
+            assert self._tools._lettering is not None
+            times_s = sampling.times_s
+            at = look_positions(times_s, changes, [box for present in faces for box in present])
+            near = [faces[int(np.abs(looks.times_s - time_s).argmin())] for time_s in times_s[at]]
+            lines = follow_lettering(self.reader.frames(sampling.indices[at]), near, self._tools._lettering)
+            return overlays_of(lines, times_s[at], changes.between(times_s[0], times_s[-1]), near)
+
+        inputs = [self._shown(sampling), faces, CHANGES.revision, [*map(sha256_of, _overlay_weights(self._config))]]
+        with self._clock.step("overlays"):
+            return self.store.get(OVERLAYS, inputs, find)
 
     def sightings(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
@@ -166,7 +191,7 @@ class Footage:
 
     @property
     def _watches(self) -> bool:
-        return self._config.edits.find
+        return self._config.edits.find or self._config.overlays.find
 
     def _watched(self) -> Iterator[np.ndarray]:
         return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)

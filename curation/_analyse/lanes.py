@@ -170,6 +170,7 @@ class Analyst:
                 lanes.append(self._followed(lane, person, looks, of_shot))
         others = []
         if any(lane.ended is None for lane in lanes):
+            lanes = self._with_overlays(lanes, sampling, looks)
             followed = [lane.followed.census for lane in lanes if lane.followed is not None]
             others = onlookers(followed, sampling, self.footage, self.canonical, config)
         empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
@@ -202,6 +203,17 @@ class Analyst:
         statistics = statistics | track_statistics(followed, 0, config)
         del statistics["windows"]  # they are not counted in advance
         return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
+
+    def _with_overlays(self, lanes: list[Lane], sampling: Sampling, looks: Looks) -> list[Lane]:
+        """The ``lanes`` of the shot ``sampling``, whose followed faces know its overlays."""
+        try:
+            overlays = self.footage.overlays(sampling, looks)
+        except NotAnalysed:
+            return [replace(lane, ended=lane.ended or NOT_ANALYSED) for lane in lanes]
+        return [
+            lane if lane.followed is None else replace(lane, followed=replace(lane.followed, overlays=overlays))
+            for lane in lanes
+        ]
 
     def _split(self, followed: FollowedClip) -> FollowedClip:
         """``followed`` with the changes of every frame, and split at the edits that they show."""

@@ -12,6 +12,7 @@ from faceloom.curation._analyse.store import Row, Table
 from faceloom.curation._analyse.track import Sightings
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
+from faceloom.curation._vision.overlays import Overlay
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
 from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
@@ -168,6 +169,24 @@ PANELS: Table[tuple[Region, float]] = Table(
     {"panel": _INTS, "inset": pa.float64()},
     lambda found: {"panel": np.array(found[0]), "inset": found[1]},
     lambda row: (tuple(row["panel"].tolist()), row["inset"]),
+)
+
+
+def _encode_overlays(overlays: list[Overlay]) -> Row:
+    return {
+        "boxes": np.array([astuple(each.box) for each in overlays], np.float64),
+        "spans_s": np.array([(each.t0_s, each.t1_s) for each in overlays], np.float64),
+        "sure": np.array([each.sure for each in overlays], bool),
+    }
+
+
+def _decode_overlays(row: Row) -> list[Overlay]:
+    columns = row["boxes"].reshape(-1, 4).tolist(), row["spans_s"].reshape(-1, 2).tolist(), row["sure"].tolist()
+    return [Overlay(Box(*box), t0_s, t1_s, sure) for box, (t0_s, t1_s), sure in zip(*columns, strict=True)]
+
+
+OVERLAYS: Table[list[Overlay]] = Table(
+    "overlays", 1, {"boxes": _DOUBLES, "spans_s": _DOUBLES, "sure": _FLAGS}, _encode_overlays, _decode_overlays
 )
 
 

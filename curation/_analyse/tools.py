@@ -11,9 +11,10 @@ from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, built_in, own_measures
 from faceloom.curation.measure._loading.own import Ready, worker_device
 from faceloom.curation.measure.sound import SoundTools
+from faceloom.curation.model_files import _overlay_weights
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.hand_networks import HandFinder
-from faceloom.weights.models import user_path
+from faceloom.weights.models import model_path, user_path
 
 if TYPE_CHECKING:
     from faceloom.landmarks.smirk_encoder import SmirkEncoder
@@ -33,6 +34,7 @@ class FaceTools:
     """These three are what the built-in measures of those names have loaded."""
     own: tuple[Ready, ...] = ()
     _silhouettes: SilhouetteFinder | None = None
+    _lettering: TextFinder | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
@@ -50,6 +52,9 @@ class FaceTools:
         own = tuple(each.open(worker_device()) for each in own_measures(config) if each.code is not None)
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
+        if files := _overlay_weights(config):
+            lines, characters = (model_path(*each) for each in files.items())
+            loaded["_lettering"] = loaded.get("text") or TextFinder(lines, characters, "overlays.find")
         return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
 
     def measures(self, config: CurationConfig) -> list[Ready]:

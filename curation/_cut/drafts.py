@@ -219,8 +219,10 @@ def _with_video(
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:
             meta["longer"]["framed"] = _framed(best.longer.crop)
-    if others := (best.longer or best).others:
-        meta["others_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in others]
+    longest = best.longer or best
+    for name, boxes in (("others_xyxy", longest.others), ("overlays_xyxy", longest._overlays)):
+        if boxes:
+            meta[name] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show
     if probed.hdr is not None:

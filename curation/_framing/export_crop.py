@@ -9,6 +9,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation._framing.composition import balanced_px, medium_shot_px
 from faceloom.curation._framing.crop import (
     CropWindow,
     _clipped,
@@ -23,7 +24,7 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-Framing = Literal["close", "upper", "wide"]
+Framing = Literal["auto", "close", "upper", "wide"]
 _Side = Annotated[int, Field(ge=16, le=8192)]
 
 _FACE_SHARES = {"close": 0.5, "upper": 0.25, "wide": 0.0}
@@ -41,7 +42,9 @@ class ExportConfig(Section):
     """Widths and heights to choose from. Each window is cropped to the one that fits it best, and its sample is that crop,
     cut or padded to 3:2. Without any, ``crop.mode`` decides."""
     framing: Framing = "wide"
-    """``close``: a close-up. ``upper``: the upper body. ``wide``: as wide as the source and the size of the face allow."""
+    """``auto``: shape and crop are chosen for the person, who is whole and near the middle, or else a rule rejects the
+    window; this also holds for samples without ``sizes``. ``close``: a close-up. ``upper``: the upper body. ``wide``: as
+    wide as the source and the size of the face allow."""
     seconds: float = Field(0.0, ge=0, le=10)
     """Duration of an exported clip. If words are transcribed, windows are moved so that it begins and ends in a pause."""
     video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
@@ -88,16 +91,21 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
     height.
 
     In order of importance, it shows the whole face, is enlarged no more than allowed, shows no other head, shows the whole
-    own head, has the shape of the usable picture, and has most pixels. The caller's rules judge what it lacks.
+    own head, has the shape of the usable picture, and has most pixels. The caller's rules judge what it lacks. With the
+    framing ``auto``, the usable picture is what a medium shot with the face near the middle can show.
     """
     face, head = subject.place.face, subject.place.head
     ranked = []
     for region in dict.fromkeys([*free_regions(subject.content, subject.avoid, face), subject.content]):
         for size in config.sizes:
             least = max(size[1] / max_upscale, 1.05 * head.height, 1.05 * head.width * size[1] / size[0])
-            share = _FACE_SHARES[config.framing]
+            aspect, auto = size[0] / size[1], config.framing == "auto"
             fit = min(region[3], region[2] * size[1] / size[0])
-            wanted = max(least + 1, subject.face_px / share) if share else fit
+            if auto:
+                wanted = max(least + 1, min(medium_shot_px(subject.face_px, aspect), balanced_px(head, region, aspect)))
+            else:
+                share = _FACE_SHARES[config.framing]
+                wanted = max(least + 1, subject.face_px / share) if share else fit
             tall = min(wanted, fit, subject.face_px / min_face_share if min_face_share > 0 else fit)
             crop = _placed(max(2, int(tall)), size, region, face, head, config.framing)
             merits = (
@@ -105,8 +113,10 @@ def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min
                 -max(crop.upscale, max_upscale),
                 not any(crop.part_inside(box) for box in subject.avoid),
                 round(min(crop.part_inside(head), _WHOLE), 1),
+                -_imbalance(crop, head) if auto else 0,
             )
-            ranked.append((merits, fit * fit * size[0] / size[1], crop))
+            usable = tall if auto else fit
+            ranked.append((merits, usable * usable * size[0] / size[1], crop))
     merits, _, best = max(ranked, key=lambda each: each[:2])
     alike = [each for each in ranked if each[0] == merits and _orientation(each[2]) == _orientation(best)]
     return max(alike, key=lambda each: (each[2].size[0] * each[2].size[1], each[1]))[2]
@@ -152,6 +162,12 @@ def _placed(tall: int, size: tuple[int, int], region: Region, face: Box, head: B
             x = _clipped(x, box.x1 - wide, box.x0)
     left, top = _inside(x, wide, region[0], region[2]), _inside(y, tall, region[1], region[3])
     return CropWindow(left, top, wide, tall, mode, (left, left + wide), size)
+
+
+def _imbalance(crop: CropWindow, head: Box) -> int:
+    """0 for a ``head`` near the middle and the top of ``crop``, and one more for each tenth of the crop that it is off."""
+    aside = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
+    return int(10 * max(aside, (head.y0 - crop.y) / crop.h - _HEADROOM))
 
 
 def _within(box: Box, content: Region) -> Box:

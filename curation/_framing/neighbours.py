@@ -6,10 +6,12 @@ from functools import cached_property
 
 import numpy as np
 
-from faceloom.curation._framing.crop import CropConfig, CropWindow, _window_around, head_boxes
+from faceloom.curation._framing.composition import balanced_px
+from faceloom.curation._framing.crop import _ASPECT, CropConfig, CropWindow, _window_around, head_boxes
 from faceloom.curation._framing.export_crop import Subject, free_regions
 from faceloom.curation._vision.spans import _around
-from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.landmarker import Box, Face, Region
+from faceloom.shards.schema import HEIGHT
 
 _FAR = 1e6  # px
 
@@ -83,13 +85,23 @@ def covered(crop: CropWindow, bodies: Sequence[Box]) -> float:
     return min(1.0, sum(crop.part_inside(body) * body.area for body in bodies) / (crop.w * crop.h))
 
 
-def sample_crop(subject: Subject, clip_id: str, config: CropConfig, min_face_share: float) -> CropWindow:
-    """The 3:2 crop with the fewest bars that avoids what it should, and of which the face fills ``min_face_share``."""
-    tallest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
-    place = subject.place
+def sample_crop(
+    subject: Subject, clip_id: str, config: CropConfig, min_face_share: float, balanced: bool = False
+) -> CropWindow:
+    """The 3:2 crop with the fewest bars that avoids what it should, and of which the face fills ``min_face_share``.
+
+    A ``balanced`` one is smaller if that brings the head near the middle and the top.
+    """
+    place, head = subject.place, subject.place.whole_head
+    widest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
+    least = max(HEIGHT / config.max_upscale, 1.05 * head.height, 1.05 * head.width / _ASPECT, subject.face_px / 0.65)
+
+    def tallest(region: Region) -> float:
+        return min(widest, max(least + 4, balanced_px(head, region, _ASPECT))) if balanced else widest
+
     regions = free_regions(subject.content, subject.avoid, place.face)
     crops = [
-        _window_around(place.whole_head, place.face_y, subject.face_px, region, clip_id, config, tallest)
+        _window_around(head, place.face_y, subject.face_px, region, clip_id, config, tallest(region))
         for region in dict.fromkeys([*regions, subject.content])
     ]
 

@@ -6,6 +6,7 @@ from typing import Final
 
 import numpy as np
 
+from faceloom.curation._framing.composition import faults_of
 from faceloom.curation._framing.crop import CropConfig, CropWindow
 from faceloom.curation._framing.export_crop import Subject
 from faceloom.curation._framing.neighbours import covered, crop_apart
@@ -13,6 +14,8 @@ from faceloom.landmarks.landmarker import Box, Region
 
 ASIDE: Final = ("poster", "mirror")
 """The kinds of faces that are not people."""
+_MOST_SIGNS = 4  # a shelf of books has dozens
+_HAIR = 0.12  # the box of a head is generous, so a crop may lose this share of it to an overlay
 
 
 @dataclass(frozen=True)
@@ -20,23 +23,43 @@ class Surroundings:
     """What is beside a face during a window, in source px.
 
     ``aside`` has the heads of each kind in :data:`ASIDE`. ``large`` and ``small`` are the heads of neighbours, and ``bodies``
-    the silhouettes of other people. None means that they were not looked for.
+    the silhouettes of other people. ``overlays`` were laid over the picture, and ``signs`` may have been. None means that they
+    were not looked for.
     """
 
     aside: Mapping[str, Sequence[Box]]
     large: Sequence[Box] | None = None
     small: Sequence[Box] = ()
     bodies: Sequence[Box] | None = None
+    overlays: Sequence[Box] | None = None
+    signs: Sequence[Box] = ()
 
     def subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
         """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`Subject`."""
         return Subject(boxes, face_px, content, [head for kind in ASIDE for head in self.aside[kind]])
 
     def crop(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
-        """What ``choose`` makes of ``subject``, apart from the neighbours if they are known."""
-        if self.large is None:
-            return choose(subject)
-        return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
+        """What ``choose`` makes of ``subject``, apart from the neighbours if they are known.
+
+        It leaves out the overlays if a crop can that has the head and is valid, and each sign if that costs nothing.
+        """
+        best = plain = self._apart(subject, choose, limits)
+        head, avoid = subject.place.head, list(subject.avoid)
+        wishes = [(self.overlays or (), True), *(([sign], False) for sign in self.signs[:_MOST_SIGNS])]
+        for wished, needed in wishes:
+            if any(map(best.part_inside, wished)):
+                crop = self._apart(subject.avoiding([*avoid, *wished]), choose, limits)
+                if (
+                    crop.pad_share > max(best.pad_share, limits.max_pad_share * needed)
+                    or crop.part_inside(head) < plain.part_inside(head) - (_HAIR if needed else 0.02)
+                    or crop.upscale > limits.max_upscale
+                    or any(map(crop.part_inside, [*avoid, *wished, *(self.large or ())]))
+                    or (not needed and faults_of(crop, subject.boxes, limits) > faults_of(best, subject.boxes, limits))
+                ):
+                    continue
+                best = crop
+            avoid += wished
+        return best
 
     def statistics(self, crop: CropWindow, subject: Subject) -> dict[str, float]:
         """How ``crop`` fits ``subject`` and the picture, and what it shows of the others."""
@@ -45,6 +68,12 @@ class Surroundings:
             "face_crop_share": subject.face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, each), default=0.0) for kind, each in heads.items()},
             **({} if self.bodies is None else {"silhouette_share": covered(crop, self.bodies)}),
+            **({} if self.overlays is None else {"overlay_share": covered(crop, self.overlays)}),
             "upscale": crop.upscale,
             "pad_share": crop.pad_share,
         }
+
+    def _apart(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
+        if self.large is None:
+            return choose(subject)
+        return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())

@@ -43,6 +43,7 @@ class Candidate:
     longer: "Candidate | None" = None
     texts: Mapping[str, str] = field(default_factory=dict)
     others: Sequence[Box] = ()
+    _overlays: Sequence[Box] = ()
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -76,7 +77,7 @@ def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: Cur
 
 def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Candidate:
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
-    return Candidate(*trial.window, trial.crop, record, trial.statistics(), others=trial.others)
+    return Candidate(*trial.window, trial.crop, record, trial.statistics(), others=trial.others, _overlays=trial.overlays)
 
 
 def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:

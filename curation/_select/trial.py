@@ -8,18 +8,14 @@ import numpy as np
 
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
-from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside_share
-from faceloom.curation._framing.export_crop import Subject, choose_frame, face_in
-from faceloom.curation._framing.neighbours import sample_crop
-from faceloom.curation._framing.surroundings import ASIDE, Surroundings
+from faceloom.curation._select.framing import frame_window
 from faceloom.curation._vision.motion import MOTION_STATISTICS, statistics_of_motion
-from faceloom.curation._vision.silhouettes import between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
-from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.landmarker import Region
 
 _GROUPS = {
     **dict.fromkeys(MOTION_STATISTICS, "_motion"),
@@ -28,7 +24,7 @@ _GROUPS = {
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
     **dict.fromkeys(("frozen_share", "sharpness"), "_quality"),
     "occluded_share": "_occlusion",
-    **dict.fromkeys(("upscale", "pad_share"), "_framing"),
+    **dict.fromkeys(("upscale", "pad_share", "overlay_share", "headroom", "off_centre"), "_framing"),
 }
 """For each statistic that a window may have, the property of :class:`Trial` that computes it."""
 
@@ -36,20 +32,14 @@ _GROUPS = {
 class Trial:
     """A ``window`` in a ``shot`` of ``clip`` that is being judged.
 
-    ``crop`` is its crop, and ``others`` are the heads of the neighbours that the crop had to leave out.
+    ``crop`` is its crop, and ``others`` and ``overlays`` are the heads and the overlays that it had to leave out.
     """
 
     def __init__(self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> None:
         self._clip, self._shot, self.window, self._config = clip, shot, window, config
-        self._part = part = slice(*window)
-        span_s = float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])
-        # The default crop is judged by the source around it, because that decides what begun datasets keep.
-        self._judged_in_crop = clip.neighbours is not None or bool(config.export.sizes)
-        self._around = around = _surroundings(clip, span_s)
-        found, frames = clip.track.record.found[part], clip._per_frame
-        face_px = median(frames.heights_px[part][found])
-        self._subject = around.subject(frames.boxes[part][found], face_px, clip.census.content)
-        self.crop, self.others = _crop(clip, self._subject, around, config), list(around.large or ())
+        self._part, self._framed = slice(*window), frame_window(clip, shot, window, config)
+        self.crop, self._judged_in_crop = self._framed.crop, self._framed.in_crop
+        self.others, self.overlays = list(self._framed.around.large or ()), list(self._framed.around.overlays or ())
 
     def statistics(self) -> dict[str, float]:
         """All statistics of the window."""
@@ -62,7 +52,7 @@ class Trial:
     @property
     def picture(self) -> Region:
         """The part of the source that the rules judge, in px."""
-        return self.crop._region if self._judged_in_crop else self._subject.content
+        return self.crop._region if self._judged_in_crop else self._framed.subject.content
 
     @property
     def pose(self) -> np.ndarray:
@@ -77,14 +67,9 @@ class Trial:
             return np.asarray(np.minimum(track.change[part], track._face_change[part]))
         return track.change[part]
 
-    @cached_property
+    @property
     def _framing(self) -> dict[str, float]:
-        crop, subject = self.crop, self._subject
-        if self._judged_in_crop:
-            face = face_in(crop, subject)
-        else:
-            face = {"outside_share": outside_share(subject.boxes, subject.content)}
-        return face | self._around.statistics(crop, subject)
+        return self._framed.statistics
 
     @cached_property
     def _quality(self) -> dict[str, float]:
@@ -134,29 +119,3 @@ class _OnDemand(Mapping[str, float]):
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
-
-
-def _crop(clip: FollowedClip, subject: Subject, around: Surroundings, config: CurationConfig) -> CropWindow:
-    least = config.character.min_face_window_share
-
-    def choose(subject: Subject) -> CropWindow:
-        if config.export.sizes:
-            return choose_frame(subject, config.export, config.crop.max_upscale, least)
-        if clip.neighbours is not None:
-            return sample_crop(subject, clip.clip_id, config.crop, least)
-        return choose_window_without(
-            subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
-        )
-
-    return around.crop(subject, choose, config.crop)
-
-
-def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundings:
-    aside: dict[str, list[Box]] = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
-    if clip.neighbours is None:
-        return Surroundings(aside)
-    looks_s = clip.census.cast.times_s
-    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
-    large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
-    bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
-    return Surroundings(aside, large, small, bodies)

@@ -3,6 +3,7 @@
 They need every frame of the source. At twelve a second, a person moves as far between two frames as across a jump cut.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import cv2
@@ -67,23 +68,33 @@ def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
 
     Each cell is compared with itself, so a hand that waves does not hide a jump of the head, and a blink is only a few cells.
     """
-    near = max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
-    others = np.ones((2 * near + 1, 1), np.uint8)
-    others[near] = 0
     heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY))
-    scores = np.zeros(len(faces))
-    for start in range(0, len(faces), _BLOCK):
-        first = max(0, start - near)
-        surprise = changes.surprise[first : start + _BLOCK + near]
-        around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
-        excess = np.log(np.maximum((levels(surprise) + _NOISE) / (levels(around) + _NOISE), 1))
-        for at in start + np.flatnonzero(np.isfinite(bodies[start : start + _BLOCK, 0])):
-            head, body = (excess[at - first][changes.cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies))
+    scores, near = np.zeros(len(faces)), _near(changes)
+    for part, found in excess(changes):
+        for at in part.start + np.flatnonzero(np.isfinite(faces[part, 0])):
+            head, body = (found[at - part.start][changes.cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies))
             scores[at] = min(body, _BODY_OVER_HEAD * head)
     # With neighbours on one side only, ordinary motion scores up to twice as high.
     scores[: near + 1] /= 2
     scores[near + 1 :][-near:] /= 2
     return scores
+
+
+def excess(changes: Changes) -> Iterator[tuple[slice, np.ndarray]]:
+    """The logarithm of each cell's surprise over the largest just before and after, or 0: some frames, and ``[n, R, C]``."""
+    near = _near(changes)
+    others = np.ones((2 * near + 1, 1), np.uint8)
+    others[near] = 0
+    for start in range(0, len(changes.times_s), _BLOCK):
+        first = max(0, start - near)
+        surprise = changes.surprise[first : start + _BLOCK + near]
+        around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
+        found = np.log(np.maximum((levels(surprise) + _NOISE) / (levels(around) + _NOISE), 1))
+        yield slice(start, start + _BLOCK), found[start - first :][:_BLOCK]
+
+
+def _near(changes: Changes) -> int:
+    return max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
 
 
 def _bursts(changes: Changes, picture: Region, config: EditConfig) -> np.ndarray:

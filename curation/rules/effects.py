@@ -57,6 +57,9 @@ _CROP = _measured_from(
     "other_in_crop",
     "silhouette_share",
     "face_crop_share",
+    "overlay_share",
+    "headroom",
+    "off_centre",
 )
 # Where its limits allow, the crop keeps these faces out of the picture.
 _KEPT_OUT = statistic("posters") + statistic("mirrors")
@@ -92,6 +95,9 @@ EFFECTS: tuple[Effect, ...] = (
             "character.min_face_px",
             "character.max_face_frame_share",
             "crop.max_outside_share",
+            "crop.min_headroom",
+            "crop.max_off_centre",
+            "overlays.max_share",
             "quality.max_frozen_share",
             "quality.min_sharpness",
             "identity_check.max_shift_cm",
@@ -139,6 +145,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "clear_run_s", "single_run_s", "windows"),
         only=statistic("contested_share") > 0,
     ),
+    Effect(("overlays.find",), "measurement", "decides what a crop leaves out", stale=_measured_from("census")),
     Effect(("shots", "edits"), "measurement", "decides where a shot ends", stale=_measured_from("track")),
     # Not for every clip: faceloom.curation._vision.leap_marks tells for which.
     Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),

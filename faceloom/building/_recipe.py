@@ -102,7 +102,7 @@ class Recipe:
         tree |= {
             "flow": {"model": "none"},
             "face": {"encoder": "none"},
-            "export": values(self.crops(target, given.export)) | export,
+            "export": values(self.crops(target, self._loaded({"export": tree["export"]}).export)) | export,
         }
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
         tree["window"] |= {"frames": analysed, "min_frames": analysed}

@@ -118,8 +118,9 @@ Framing = Annotated[
     str | None,
     typer.Option(
         "--framing",
-        metavar="close|upper|wide",
-        help="A close-up, the upper body, or as wide as the source. Default: wide.",
+        metavar="auto|close|upper|wide",
+        help="Chosen for the person, a close-up, the upper body, or as wide as the source. Default: as the dataset was "
+        "made, which for a new build is auto.",
     ),
 ]
 OtherVoices = Annotated[

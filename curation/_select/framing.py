@@ -1,0 +1,103 @@
+"""The crop of one window, and the statistics that depend on it. With the framing ``auto``, a shot has one shape."""
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._analyse.per_frame import Span
+from faceloom.curation._framing.composition import composition
+from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside_share
+from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
+from faceloom.curation._framing.neighbours import sample_crop
+from faceloom.curation._framing.surroundings import ASIDE, Surroundings
+from faceloom.curation._vision.overlays import during
+from faceloom.curation._vision.silhouettes import between
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks._ranks import median
+from faceloom.landmarks.landmarker import Box
+
+_MOST_TRIED = 12  # windows that decide the shape of a shot
+
+
+@dataclass(frozen=True)
+class Framed:
+    """The ``crop`` of a ``subject`` with what is ``around`` it.
+
+    Rules judge the source around the default crop, and not the picture ``in_crop``, because that decides what begun datasets
+    keep. They judge the composition of a crop that is ``composed``.
+    """
+
+    crop: CropWindow
+    subject: Subject
+    around: Surroundings
+    in_crop: bool
+    composed: bool
+
+    @cached_property
+    def statistics(self) -> dict[str, float]:
+        """Those of the face's size and place, and of what else the crop shows."""
+        crop, subject = self.crop, self.subject
+        face = face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
+        return face | self.around.statistics(crop, subject) | (composition(crop, subject.boxes) if self.composed else {})
+
+
+def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> Framed:
+    """Frame a ``window`` in a ``shot`` of ``clip``."""
+    export = config.export
+    if export.framing == "auto" and len(export.sizes) > 1:
+        if shot not in clip._shapes:
+            clip._shapes[shot] = _shape_of(clip, shot, config)
+        export = export.model_copy(update={"sizes": (clip._shapes[shot],)})
+    return _framed(clip, window, export, config)
+
+
+def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
+    """The size in which most windows of ``shot`` have a good crop. Of equals, the one that most would choose."""
+    start, stop = shot
+    length = min(config.window.min_frames, stop - start)
+    firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
+    windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
+    chosen = [_framed(clip, window, config.export, config).crop.size for window in windows]
+
+    def merit(size: tuple[int, int]) -> tuple[int, int]:
+        alone = config.export.model_copy(update={"sizes": (size,)})
+        good = sum(first_failure(_framed(clip, each, alone, config).statistics, config) is None for each in windows)
+        return good, chosen.count(size)
+
+    return max(config.export.sizes, key=merit)
+
+
+def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
+    part, frames = slice(*window), clip._per_frame
+    around = _surroundings(clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])))
+    found, least = clip.track.record.found[part], config.character.min_face_window_share
+    subject = around.subject(frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content)
+    in_crop, auto = clip.neighbours is not None or bool(export.sizes), export.framing == "auto"
+
+    def choose(subject: Subject) -> CropWindow:
+        if export.sizes:
+            return choose_frame(subject, export, config.crop.max_upscale, least)
+        if clip.neighbours is not None:
+            return sample_crop(subject, clip.clip_id, config.crop, least, balanced=auto)
+        return choose_window_without(
+            subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
+        )
+
+    return Framed(around.crop(subject, choose, config.crop), subject, around, in_crop, in_crop and auto)
+
+
+def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundings:
+    aside: dict[str, list[Box]] = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
+    if clip.neighbours is None:
+        return Surroundings(aside)
+    looks_s = clip.census.cast.times_s
+    heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
+    large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
+    bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
+    if clip.overlays is None:
+        return Surroundings(aside, large, small, bodies)
+    overlays, signs = (during(clip.overlays, *span_s, sure=sure) for sure in (True, False))
+    return Surroundings(aside, large, small, bodies, overlays, signs)

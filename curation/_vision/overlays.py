@@ -1,0 +1,156 @@
+"""Finds what an editor has laid over a shot: subtitles, captions, logos with letters, banners and the text of slides.
+
+Print on clothes moves with the person, and a sign moves with the room. An overlay appears from one frame to the next, or is
+pinned to the frame.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from pydantic import Field
+
+from faceloom.config import Section
+from faceloom.curation._vision.changes import Changes, levels
+from faceloom.curation._vision.edits import excess
+from faceloom.curation._vision.lettering import Lettering
+from faceloom.landmarks.landmarker import Box
+
+
+class OverlayConfig(Section):
+    """What an editor has laid over the picture. Crops leave it out; nothing is painted over."""
+
+    find: bool = False
+    """With ``character.each`` or ``window.tile``: whether shots are searched for captions, logos, banners, slides, inset
+    pictures and blurred filler."""
+    max_share: float = Field(0.0, ge=0, le=1)
+    """Largest share of a crop that overlays may cover if no crop leaves them out. Signs and print on clothes do not count."""
+
+
+_LEAST_APART_S, _MOST_APART_S = 1.0, 3.0  # between two looks. The second is for text that fades in.
+_SETTLING_S = 0.25  # a caption may grow into its place
+_POP, _POP_LEVELS = 0.7, 6.0  # excess and change of a cell in which something appears
+_CUT = 0.3  # if this share of all cells does so, the whole picture has changed
+_CENTRED = 0.02  # of the frame's width
+_MARGIN = 0.3  # of a line's height, for its outline and shadow
+
+
+@dataclass(frozen=True)
+class Overlay:
+    """Text at ``box`` (source px) from ``t0_s`` to ``t1_s``. Unless it is ``sure``, it may also be a sign in the room."""
+
+    box: Box
+    t0_s: float
+    t1_s: float
+    sure: bool
+
+
+def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) -> list[int]:
+    """Which of a shot's frames at ``times_s[T]`` to search: both ends, and those after something appeared beside ``faces``."""
+    changes = changes.between(times_s[0], times_s[-1])
+    popped = _popped(changes)
+    for face in faces:
+        popped[(slice(None), *changes.cells(face))] = False
+    due_s = changes.times_s[(popped[:, :, 1:] & popped[:, :, :-1]).any(axis=(1, 2))] + _SETTLING_S
+    first, last = np.minimum(times_s.searchsorted([times_s[0] + _SETTLING_S, times_s[-1] - _SETTLING_S]), len(times_s) - 1)
+    looks = [int(first)]
+    while True:
+        last_s = times_s[looks[-1]]
+        next_s = np.clip(due_s[due_s > last_s].min(initial=np.inf), last_s + _LEAST_APART_S, last_s + _MOST_APART_S)
+        if next_s > times_s[last] - _LEAST_APART_S / 2:
+            return [*looks, int(last)] if last > first else looks
+        looks.append(int(times_s.searchsorted(next_s)))
+
+
+def overlays_of(
+    lines: Sequence[Lettering], looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]
+) -> list[Overlay]:
+    """Those of the ``lines`` that are overlays, or may be. ``faces`` are those in each look, and ``changes`` the shot's."""
+    events = _Events(changes, looks_s, faces)
+    spans = {line: events.span(line) for line in lines}
+    changing = [line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)]
+    changing += [line for line in lines if line not in changing and _shares_row(line, changing)]
+    found = []
+    for line in lines:
+        t0_s, t1_s, _ = spans[line]
+        pinned = bool(line.pinned) and np.mean(line.pinned) >= 0.5 and not line.moved
+        if line in changing:
+            # The words between two looks may be longer than those that were seen.
+            row = [other.ground for other in changing if _in_one_row(line.box, other.box)]
+            box = Box(min(each.x0 for each in row), line.ground.y0, max(each.x1 for each in row), line.ground.y1)
+            found.append(Overlay(_with_margin(box, line), t0_s, t1_s, sure=True))
+        elif pinned:
+            drawn = line.level and (line.flat or _is_centred(line.box, changes.size))
+            sure = drawn or np.mean(np.logical_and(line.pinned, line.behind)) >= 0.5
+            found.append(Overlay(_with_margin(line.ground, line), t0_s, t1_s, bool(sure)))
+    return found
+
+
+def during(overlays: Sequence[Overlay], start_s: float, stop_s: float, *, sure: bool) -> list[Box]:
+    """The boxes of those that are shown between two times and are so ``sure``. Boxes that touch become one."""
+    blocks: list[Box] = []
+    for box in (each.box for each in overlays if each.sure is sure and each.t0_s <= stop_s and start_s <= each.t1_s):
+        while touching := [block for block in blocks if block.iou(box) > 0]:
+            blocks = [block for block in blocks if block not in touching]
+            x0, y0, x1, y1 = zip(*((each.x0, each.y0, each.x1, each.y1) for each in (box, *touching)), strict=True)
+            box = Box(min(x0), min(y0), max(x1), max(y1))
+        blocks.append(box)
+    return sorted(blocks, key=lambda block: -block.area)
+
+
+class _Events:
+    """When something appears or vanishes in a shot while the people and the room stay."""
+
+    def __init__(self, changes: Changes, looks_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
+        self._changes, self._looks_s, self._faces = changes, looks_s, faces
+        self._popped = _popped(changes)
+
+    def span(self, line: Lettering) -> tuple[float, float, bool]:
+        """From when to when ``line`` may be shown, and whether it comes or goes in one frame."""
+        times_s, looks_s = self._changes.times_s, self._looks_s
+        t0_s = looks_s[line.first - 1] if line.first else times_s[0]
+        t1_s = looks_s[line.last + 1] if line.last + 1 < len(looks_s) else times_s[-1]
+        comes = [*self._pops(line, t0_s, looks_s[line.first], line.first)] if line.first else []
+        goes = [*self._pops(line, looks_s[line.last], t1_s, line.last)] if line.last + 1 < len(looks_s) else []
+        # It may slide in or out, and change its words on the way.
+        t0_s = max(t0_s, comes[0] - _SETTLING_S) if comes else t0_s
+        t1_s = min(t1_s, goes[-1] + _SETTLING_S) if goes else t1_s
+        return float(t0_s), float(t1_s), bool(comes or goes) and not line.moved
+
+    def _pops(self, line: Lettering, start_s: float, stop_s: float, look: int) -> Iterator[float]:
+        changes = self._changes
+        for at in range(*changes.times_s.searchsorted([start_s, stop_s], "right")):
+            popped = self._popped[at]
+            if popped[changes.cells(line.box)].any(axis=0).mean() >= 0.5 and popped.mean() < _CUT:
+                if not any(popped[changes.cells(face)].mean() >= _CUT for face in self._faces[look]):
+                    yield float(changes.times_s[at])
+
+
+def _popped(changes: Changes) -> np.ndarray:
+    """The cells in which something appears or vanishes; bool ``[N, R, C]``."""
+    blocks = [(found >= _POP) & (levels(changes.surprise[part]) >= _POP_LEVELS) for part, found in excess(changes)]
+    return np.concatenate(blocks)
+
+
+def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
+    """Words that fade or grow make no sudden change. But they are in the middle, and in one look only."""
+    return line.first == line.last and line.level and not line.moved and _is_centred(line.box, size)
+
+
+def _is_centred(box: Box, size: tuple[int, int]) -> bool:
+    return abs(box.centre[0] / size[0] - 0.5) <= _CENTRED
+
+
+def _shares_row(line: Lettering, captions: Sequence[Lettering]) -> bool:
+    return line.level and any(_in_one_row(line.box, other.box) for other in captions)
+
+
+def _in_one_row(box: Box, other: Box) -> bool:
+    """Whether two lines can be words of one caption at two times."""
+    shared = min(box.y1, other.y1) - max(box.y0, other.y0)
+    return shared >= 0.6 * max(box.height, other.height) and box.x0 < other.x1 and other.x0 < box.x1
+
+
+def _with_margin(box: Box, line: Lettering) -> Box:
+    margin = _MARGIN * min(line.box.height, line.box.width)
+    return Box(box.x0 - margin, box.y0 - margin, box.x1 + margin, box.y1 + margin)
