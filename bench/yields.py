@@ -2,6 +2,7 @@
 
     python -m bench.yields --videos DIR [--programmes 2] [--minutes 2] [--out DIR] [--before CHECKOUT]
     python -m bench.yields --videos DIR --write DIR
+    python -m bench.yields --videos DIR --edits
 
 The programmes are edited from the single talkers in ``--videos``: talkers in turn, cutaways, titles, and two or three people
 side by side whose voices alternate. Those who are not heard go on talking, which is the hard case for telling who speaks.
@@ -13,6 +14,9 @@ side by side whose voices alternate. Those who are not heard go on talking, whic
 
 ``faceloom build`` runs without flow and tokens. ``--before`` is a checkout of an earlier version, whose ``curate`` runs with
 its default rules. PySceneDetect's shots are cut into pieces of a window's length. ``--out`` keeps everything, and resumes.
+
+``--edits`` instead makes jump cuts that remove 0.7 to 2 s, and flashes, zooms and wipes of 0.3 s, in each talker's own video.
+An edit is *found* if a shot ends within 0.15 s of it. It also gives each talker subtitles and a logo, and counts the clips.
 """
 
 import argparse
@@ -30,6 +34,7 @@ from rich.table import Table
 from scenedetect import ContentDetector, detect
 
 from bench.curation import console, list_videos
+from bench.yields_edits import edits_table, overlays_table
 from bench.yields_programmes import WIDTH, Shot, plan, talkers_of, write
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
@@ -60,9 +65,16 @@ def main() -> None:
     parser.add_argument("--out", type=Path, metavar="DIR")
     parser.add_argument("--write", type=Path, metavar="DIR", help="only write the programmes")
     parser.add_argument("--before", type=Path, metavar="CHECKOUT")
+    parser.add_argument("--edits", action="store_true", help="jump cuts, transitions and overlays")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as scratch:
         out = given.out or Path(scratch)
+        if given.edits:
+            out.mkdir(parents=True, exist_ok=True)
+            talkers = talkers_of(list_videos(given.videos))
+            for measure in (edits_table, overlays_table):
+                console.print(measure(talkers, out))
+            return
         folder = given.write or out / "programmes"
         truth = programmes(given.videos, folder, given.programmes, given.minutes)
         if given.write:

@@ -10,6 +10,7 @@ curate:
   character:
     each: true                   # default false; every person gets a lane
     silhouettes: true            # default false
+    max_passer_share: 0.02       # default none
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
   export:

@@ -45,7 +45,7 @@ def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
 
 
 def _overlay_weights(config: CurationConfig) -> dict[str, str]:
-    return dict.fromkeys(TEXT_FILES if config.overlays.find else (), "overlays.find")
+    return {TEXT_FILES[0]: "overlays.find"} if config.overlays.find else {}
 
 
 def flow_weights(config: CurationConfig) -> dict[str, str]:

@@ -40,7 +40,7 @@ from faceloom.curation.config import (
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
-from faceloom.curation.model_files import weights
+from faceloom.curation.model_files import _overlay_weights, weights
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
@@ -420,6 +420,7 @@ def _fingerprints(config: CurationConfig) -> dict[str, str]:
     landmarker = sha256_of("face_landmarker")
     detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
+    detector += map(sha256_of, _overlay_weights(config))
     measures = {measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by}
     network = NETWORKS.get(config.identity_check.model)
     recogniser = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))

@@ -13,9 +13,11 @@ from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.edits import EditConfig, find_edits
-from faceloom.curation._vision.overlays import Overlay
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.passers import find_passers
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
 
@@ -37,7 +39,7 @@ class FollowedClip:
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
     changes: Changes | None = None
-    overlays: Sequence[Overlay] | None = None
+    overlays: Overlays | None = None
 
     @cached_property
     def _shapes(self) -> dict[Span, tuple[int, int]]:
@@ -47,6 +49,10 @@ class FollowedClip:
     @cached_property
     def _per_frame(self) -> PerFrame:
         return PerFrame(self.track, self.canonical, self.census.content)
+
+    @cached_property
+    def _passers(self) -> list[TimedBox]:
+        return [] if self.changes is None else find_passers(self.changes, self.sampling.times_s, self._per_frame.boxes)
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""

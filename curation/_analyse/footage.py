@@ -22,7 +22,7 @@ from faceloom.curation._vision.changes import ChangeFinder, Changes
 from faceloom.curation._vision.character import Cast
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.lettering import follow_lettering
-from faceloom.curation._vision.overlays import Overlay, look_positions, overlays_of
+from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
@@ -137,13 +137,13 @@ class Footage:
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
         return self.store.get(CENSUS, inputs, look, usable), borders
 
-    def overlays(self, sampling: Sampling, looks: Looks) -> list[Overlay] | None:
+    def overlays(self, sampling: Sampling, looks: Looks) -> Overlays | None:
         """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for."""
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
 
-        def find() -> list[Overlay]:
+        def find() -> Overlays:
             assert self._tools is not None
             assert self._tools._lettering is not None
             times_s = sampling.times_s
@@ -191,7 +191,8 @@ class Footage:
 
     @property
     def _watches(self) -> bool:
-        return self._config.edits.find or self._config.overlays.find
+        config = self._config
+        return config.edits.find or config.overlays.find or config.character.max_passer_share is not None
 
     def _watched(self) -> Iterator[np.ndarray]:
         return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)

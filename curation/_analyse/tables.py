@@ -12,7 +12,8 @@ from faceloom.curation._analyse.store import Row, Table
 from faceloom.curation._analyse.track import Sightings
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
-from faceloom.curation._vision.overlays import Overlay
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
 from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
@@ -172,21 +173,20 @@ PANELS: Table[tuple[Region, float]] = Table(
 )
 
 
-def _encode_overlays(overlays: list[Overlay]) -> Row:
+def _encode_overlays(overlays: Overlays) -> Row:
     return {
-        "boxes": np.array([astuple(each.box) for each in overlays], np.float64),
-        "spans_s": np.array([(each.t0_s, each.t1_s) for each in overlays], np.float64),
-        "sure": np.array([each.sure for each in overlays], bool),
+        name: np.array([(*astuple(each.box), each.t0_s, each.t1_s) for each in found], np.float64)
+        for name, found in overlays._asdict().items()
     }
 
 
-def _decode_overlays(row: Row) -> list[Overlay]:
-    columns = row["boxes"].reshape(-1, 4).tolist(), row["spans_s"].reshape(-1, 2).tolist(), row["sure"].tolist()
-    return [Overlay(Box(*box), t0_s, t1_s, sure) for box, (t0_s, t1_s), sure in zip(*columns, strict=True)]
+def _decode_overlays(row: Row) -> Overlays:
+    kinds = (row[name].reshape(-1, 6).tolist() for name in Overlays._fields)
+    return Overlays(*([TimedBox(Box(*each[:4]), *each[4:]) for each in found] for found in kinds))
 
 
-OVERLAYS: Table[list[Overlay]] = Table(
-    "overlays", 1, {"boxes": _DOUBLES, "spans_s": _DOUBLES, "sure": _FLAGS}, _encode_overlays, _decode_overlays
+OVERLAYS: Table[Overlays] = Table(
+    "overlays", 1, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
 )
 
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from faceloom.curation._networks.text_networks import TextFinder
+from faceloom.curation._networks.text_networks import LineFinder, TextFinder
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Recogniser
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
@@ -34,7 +34,7 @@ class FaceTools:
     """These three are what the built-in measures of those names have loaded."""
     own: tuple[Ready, ...] = ()
     _silhouettes: SilhouetteFinder | None = None
-    _lettering: TextFinder | None = None
+    _lettering: LineFinder | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
@@ -52,9 +52,8 @@ class FaceTools:
         own = tuple(each.open(worker_device()) for each in own_measures(config) if each.code is not None)
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
-        if files := _overlay_weights(config):
-            lines, characters = (model_path(*each) for each in files.items())
-            loaded["_lettering"] = loaded.get("text") or TextFinder(lines, characters, "overlays.find")
+        for name, key in _overlay_weights(config).items():
+            loaded["_lettering"] = LineFinder(model_path(name, key), key)
         return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
 
     def measures(self, config: CurationConfig) -> list[Ready]:

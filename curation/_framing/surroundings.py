@@ -23,8 +23,8 @@ class Surroundings:
     """What is beside a face during a window, in source px.
 
     ``aside`` has the heads of each kind in :data:`ASIDE`. ``large`` and ``small`` are the heads of neighbours, and ``bodies``
-    the silhouettes of other people. ``overlays`` were laid over the picture, and ``signs`` may have been. None means that they
-    were not looked for.
+    the silhouettes of other people. ``overlays`` were laid over the picture, and ``signs`` may have been. ``passers``
+    are the ways of people who walk past. None means that they were not looked for.
     """
 
     aside: Mapping[str, Sequence[Box]]
@@ -33,6 +33,7 @@ class Surroundings:
     bodies: Sequence[Box] | None = None
     overlays: Sequence[Box] | None = None
     signs: Sequence[Box] = ()
+    passers: Sequence[Box] | None = None
 
     def subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
         """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`Subject`."""
@@ -41,11 +42,12 @@ class Surroundings:
     def crop(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
         """What ``choose`` makes of ``subject``, apart from the neighbours if they are known.
 
-        It leaves out the overlays if a crop can that has the head and is valid, and each sign if that costs nothing.
+        It leaves out overlays and passers if a crop can that has the head and is valid, and each sign if that costs nothing.
         """
         best = plain = self._apart(subject, choose, limits)
         head, avoid = subject.place.head, list(subject.avoid)
-        wishes = [(self.overlays or (), True), *(([sign], False) for sign in self.signs[:_MOST_SIGNS])]
+        wishes = [(self.overlays or (), True), (self.passers or (), True)]
+        wishes += [([sign], False) for sign in self.signs[:_MOST_SIGNS]]
         for wished, needed in wishes:
             if any(map(best.part_inside, wished)):
                 crop = self._apart(subject.avoiding([*avoid, *wished]), choose, limits)
@@ -69,6 +71,7 @@ class Surroundings:
             **{f"{kind}_in_crop": max(map(crop.part_inside, each), default=0.0) for kind, each in heads.items()},
             **({} if self.bodies is None else {"silhouette_share": covered(crop, self.bodies)}),
             **({} if self.overlays is None else {"overlay_share": covered(crop, self.overlays)}),
+            **({} if self.passers is None else {"passer_share": covered(crop, self.passers)}),
             "upscale": crop.upscale,
             "pad_share": crop.pad_share,
         }

@@ -42,19 +42,14 @@ class Reading:
     confidence: float
 
 
-class TextFinder:
-    """Finds lines of text in a picture, and reads them. Both networks run on the CPU.
+class LineFinder:
+    """The detector alone, which OpenCV 4 runs too. Raises :class:`UserError` that names ``wanted_by`` for a bad file."""
 
-    Raises :class:`UserError` that names ``wanted_by`` if OpenCV is too old or cannot read a file.
-    """
-
-    def __init__(self, detector: Path, reader: Path, wanted_by: str) -> None:
-        refuse_old_opencv(wanted_by)
+    def __init__(self, detector: Path, wanted_by: str) -> None:
         self._detector = read_network(detector, wanted_by)
-        self._reader = read_network(reader, wanted_by)
 
-    def lines(self, picture: np.ndarray, min_score: float) -> list[Line]:
-        """What looks like a line of text in ``picture`` (uint8 RGB ``[H, W, 3]``), with a score of at least ``min_score``."""
+    def __call__(self, picture: np.ndarray, min_score: float) -> list[Line]:
+        """As :meth:`TextFinder.lines`."""
         height, width = picture.shape[:2]
         padding = (0, -height % _STRIDE, 0, -width % _STRIDE)
         padded = cv2.copyMakeBorder(picture, *padding, cv2.BORDER_REPLICATE)
@@ -72,6 +67,22 @@ class TextFinder:
             grown = cv2.boxPoints((centre, (size[0] + growth, size[1] + growth), angle))
             found.append(Line(_from_top_left(grown), score))
         return found
+
+
+class TextFinder:
+    """Finds lines of text in a picture, and reads them. Both networks run on the CPU.
+
+    Raises :class:`UserError` that names ``wanted_by`` if OpenCV is too old or cannot read a file.
+    """
+
+    def __init__(self, detector: Path, reader: Path, wanted_by: str) -> None:
+        refuse_old_opencv(wanted_by)
+        self._lines = LineFinder(detector, wanted_by)
+        self._reader = read_network(reader, wanted_by)
+
+    def lines(self, picture: np.ndarray, min_score: float) -> list[Line]:
+        """What looks like a line of text in ``picture`` (uint8 RGB ``[H, W, 3]``), with a score of at least ``min_score``."""
+        return self._lines(picture, min_score)
 
     def read(self, picture: np.ndarray, line: np.ndarray) -> Reading:
         """What the line with the corners ``line[4, 2]`` in ``picture`` says."""

@@ -12,7 +12,7 @@ from faceloom.curation._framing.crop import CropWindow, choose_window_without, o
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
 from faceloom.curation._framing.neighbours import sample_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
-from faceloom.curation._vision.overlays import during
+from faceloom.curation._vision.timed_boxes import during
 from faceloom.curation._vision.silhouettes import between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import first_failure
@@ -54,6 +54,20 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     return _framed(clip, window, export, config)
 
 
+def crop_of(name: str, subject: Subject, around: Surroundings, export: ExportConfig, config: CurationConfig) -> CropWindow:
+    """The crop of ``subject`` in one of the sizes of ``export``, or else a sample's, whose random choices ``name`` seeds."""
+    least = config.character.min_face_window_share
+
+    def choose(subject: Subject) -> CropWindow:
+        if export.sizes:
+            return choose_frame(subject, export, config.crop.max_upscale, least)
+        if around.large is not None:
+            return sample_crop(subject, name, config.crop, least, balanced=export.framing == "auto")
+        return choose_window_without(subject.boxes, subject.face_px, subject.content, subject.avoid, name, config.crop)
+
+    return around.crop(subject, choose, config.crop)
+
+
 def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """The size in which most windows of ``shot`` have a good crop. Of equals, the one that most would choose."""
     start, stop = shot
@@ -72,24 +86,15 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
 
 def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
     part, frames = slice(*window), clip._per_frame
-    around = _surroundings(clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])))
-    found, least = clip.track.record.found[part], config.character.min_face_window_share
+    around = _surroundings(clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config)
+    found = clip.track.record.found[part]
     subject = around.subject(frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content)
-    in_crop, auto = clip.neighbours is not None or bool(export.sizes), export.framing == "auto"
-
-    def choose(subject: Subject) -> CropWindow:
-        if export.sizes:
-            return choose_frame(subject, export, config.crop.max_upscale, least)
-        if clip.neighbours is not None:
-            return sample_crop(subject, clip.clip_id, config.crop, least, balanced=auto)
-        return choose_window_without(
-            subject.boxes, subject.face_px, subject.content, subject.avoid, clip.clip_id, config.crop
-        )
-
-    return Framed(around.crop(subject, choose, config.crop), subject, around, in_crop, in_crop and auto)
+    in_crop = clip.neighbours is not None or bool(export.sizes)
+    crop = crop_of(clip.clip_id, subject, around, export, config)
+    return Framed(crop, subject, around, in_crop, in_crop and export.framing == "auto")
 
 
-def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundings:
+def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
     aside: dict[str, list[Box]] = {kind: clip.census.aside_heads(kind, *span_s) for kind in ASIDE}
     if clip.neighbours is None:
         return Surroundings(aside)
@@ -97,7 +102,6 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float]) -> Surroundin
     heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
-    if clip.overlays is None:
-        return Surroundings(aside, large, small, bodies)
-    overlays, signs = (during(clip.overlays, *span_s, sure=sure) for sure in (True, False))
-    return Surroundings(aside, large, small, bodies, overlays, signs)
+    overlays, signs = (None, []) if clip.overlays is None else (during(found, *span_s) for found in clip.overlays)
+    passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
+    return Surroundings(aside, large, small, bodies, overlays, signs, passers)

@@ -24,7 +24,7 @@ _GROUPS = {
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
     **dict.fromkeys(("frozen_share", "sharpness"), "_quality"),
     "occluded_share": "_occlusion",
-    **dict.fromkeys(("upscale", "pad_share", "overlay_share", "headroom", "off_centre"), "_framing"),
+    **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
 """For each statistic that a window may have, the property of :class:`Trial` that computes it."""
 
@@ -32,14 +32,14 @@ _GROUPS = {
 class Trial:
     """A ``window`` in a ``shot`` of ``clip`` that is being judged.
 
-    ``crop`` is its crop, and ``others`` and ``overlays`` are the heads and the overlays that it had to leave out.
+    ``crop`` is its crop, and ``others`` and ``overlays`` are the people and the overlays that it had to leave out.
     """
 
     def __init__(self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> None:
         self._clip, self._shot, self.window, self._config = clip, shot, window, config
         self._part, self._framed = slice(*window), frame_window(clip, shot, window, config)
-        self.crop, self._judged_in_crop = self._framed.crop, self._framed.in_crop
-        self.others, self.overlays = list(self._framed.around.large or ()), list(self._framed.around.overlays or ())
+        self.crop, self._judged_in_crop, around = self._framed.crop, self._framed.in_crop, self._framed.around
+        self.others, self.overlays = [*(around.large or ()), *(around.passers or ())], list(around.overlays or ())
 
     def statistics(self) -> dict[str, float]:
         """All statistics of the window."""

@@ -36,6 +36,7 @@ LABELS = {
     "mirror": "mirror image",
     "other_face": "another person in every crop",
     "other_body": "another person's body in the crop",
+    "passer": "somebody walks past",
     "overlay": "caption or logo in every crop",
     "head_cut_off": "head cut off",
     "off_centre": "person at the edge",

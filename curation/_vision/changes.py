@@ -34,6 +34,17 @@ class Changes:
         step = float(np.median(np.diff(self.times_s))) if len(self.times_s) > 1 else 0.0
         return 1 / step if step > 0 else 0.0
 
+    @property
+    def cell_px(self) -> tuple[float, float]:
+        """The width and height of a cell in source px."""
+        return self.size[0] / self.change.shape[2], self.size[1] / self.change.shape[1]
+
+    def box_of(self, cells: np.ndarray) -> Box:
+        """The box in source px around ``cells[R, C]``, of which one must be True."""
+        rows, columns = np.nonzero(cells)
+        corners = np.array([columns.min(), rows.min(), columns.max() + 1, rows.max() + 1])
+        return Box(*(corners * np.tile(self.cell_px, 2)).tolist())
+
     def between(self, start_s: float, stop_s: float) -> "Changes":
         """The frames from ``start_s`` to ``stop_s``, with both. What happens before the first of them is left out."""
         part = slice(self.times_s.searchsorted(start_s), self.times_s.searchsorted(stop_s, "right"))

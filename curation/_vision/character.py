@@ -24,6 +24,9 @@ class CharacterConfig(Section):
     """With ``each`` or ``window.tile``: whether crops also leave out people who show no face, where they can."""
     max_silhouette_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
     """With ``silhouettes``: the largest share of a crop that the boxes around other people may cover."""
+    max_passer_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
+    """With ``each`` or ``window.tile``: the largest share of a crop that people who walk past may cross. With a limit, every
+    frame is searched for them, and crops leave them out where they can."""
     min_face_px: float = 64.0
     """Minimum median height of the face from forehead to chin, in source px."""
     min_face_window_share: float = 0.15

@@ -6,13 +6,11 @@ from dataclasses import dataclass, field
 import cv2
 import numpy as np
 
-from faceloom.curation._networks.text_networks import Line, TextFinder
+from faceloom.curation._networks.text_networks import Line, LineFinder
 from faceloom.landmarks.landmarker import Box
 
 _PIXELS = 768 * 432  # in which subtitles are 14 px high or more
-_MIN_SCORE, _CERTAIN = 0.5, 0.85
-_CHANCE, _MIN_EVIDENCE = 0.4, 0.6  # as for the measure ``text``
-_MOST_READ = 6  # in one frame; each takes a quarter of the time of finding all
+_MIN_SCORE, _CERTAIN = 0.6, 0.8  # patterns reach the first, and seldom the second
 _LEVEL_DEG = 2.0
 _SAME, _FOUND = 0.8, 0.65
 """Correlation of a line with the same place of another frame, and with the best place nearby."""
@@ -27,15 +25,18 @@ _BANNER = 0.25  # a flat ground that fills more of the frame is a slide or a wal
 class Lettering:
     """A line of text that stays in one place from look ``first`` to look ``last``. Boxes are in source px.
 
-    ``ground`` is the box of the banner that it stands on, or else its own. It is ``level`` if it is horizontal, and ``flat``
-    if its ground has one colour. For each pair of its looks, ``pinned`` says whether it kept its place to a fraction of a
-    pixel, and ``behind`` whether the picture around it changed. It has ``moved`` if it is nearby in the look before or after.
+    ``ground`` is the box of the banner that it stands on, or else its own. Unless it is ``certain``, it may be a pattern.
+    It is ``level`` if it is horizontal, and ``flat`` if its ground has one colour.
+
+    For each pair of its looks, ``pinned`` says whether it kept its place to a fraction of a pixel, and ``behind`` whether
+    the picture around it changed. It has ``moved`` if it is nearby in the look before or after.
     """
 
     box: Box
     ground: Box
     first: int
     last: int
+    certain: bool
     level: bool
     flat: bool
     moved: bool = False
@@ -43,7 +44,7 @@ class Lettering:
     behind: list[bool] = field(default_factory=list)
 
 
-def follow_lettering(frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]], finder: TextFinder) -> list[Lettering]:
+def follow_lettering(frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]], finder: LineFinder) -> list[Lettering]:
     """The text in ``frames`` (uint8 RGB ``[H, W, 3]``). ``faces`` are those in each, whose eyes and teeth look like text."""
     found: list[Lettering] = []
     before: np.ndarray | None = None
@@ -57,28 +58,18 @@ def follow_lettering(frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]
             if _stays(known, before, grey, scale):
                 known.last = look
                 staying.append(known.box)
-        unread = _MOST_READ
-        for line in sorted(finder.lines(picture, _MIN_SCORE), key=lambda each: -cv2.contourArea(each.corners)):
+        for line in finder(picture, _MIN_SCORE):
             box = Box(*(np.concatenate([line.corners.min(axis=0), line.corners.max(axis=0)]) / scale).tolist())
-            if any(box.iou(other) > 0.6 for other in staying):
+            in_face = any(face.holds(box.centre) and box.width < face.width for face in present)
+            if in_face or any(box.iou(other) > 0.6 for other in staying):
                 continue
-            in_face = any(face.holds(box.centre) for face in present)
-            if in_face or line.score < _CERTAIN:
-                unread -= 1
-                if unread < 0 or not _is_read(picture, line, finder, in_face):
-                    continue
             flat, ground = _ground(picture, box, scale)
-            new = Lettering(box, ground, look, look, _is_level(line), flat)
+            new = Lettering(box, ground, look, look, line.score >= _CERTAIN, _is_level(line), flat)
             if before is not None and _stays(new, grey, before, scale):  # the network missed it there
                 new.first = look - 1
             found.append(new)
         before = grey
     return found
-
-
-def _is_read(picture: np.ndarray, line: Line, finder: TextFinder, in_face: bool) -> bool:
-    reading = finder.read(picture, line.corners)
-    return reading.characters * (reading.confidence - _CHANCE) >= _MIN_EVIDENCE * (3 if in_face else 1)
 
 
 def _is_level(line: Line) -> bool:

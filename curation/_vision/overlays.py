@@ -5,8 +5,9 @@ pinned to the frame.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from typing import NamedTuple
 
+import cv2
 import numpy as np
 from pydantic import Field
 
@@ -14,6 +15,7 @@ from faceloom.config import Section
 from faceloom.curation._vision.changes import Changes, levels
 from faceloom.curation._vision.edits import excess
 from faceloom.curation._vision.lettering import Lettering
+from faceloom.curation._vision.timed_boxes import TimedBox, around
 from faceloom.landmarks.landmarker import Box
 
 
@@ -31,18 +33,17 @@ _LEAST_APART_S, _MOST_APART_S = 1.0, 3.0  # between two looks. The second is for
 _SETTLING_S = 0.25  # a caption may grow into its place
 _POP, _POP_LEVELS = 0.7, 6.0  # excess and change of a cell in which something appears
 _CUT = 0.3  # if this share of all cells does so, the whole picture has changed
+_PICTURE_CELLS, _PICTURE_LEVELS = 6, 16.0  # the least of a pop that is no text
+_SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
 _CENTRED = 0.02  # of the frame's width
 _MARGIN = 0.3  # of a line's height, for its outline and shadow
 
 
-@dataclass(frozen=True)
-class Overlay:
-    """Text at ``box`` (source px) from ``t0_s`` to ``t1_s``. Unless it is ``sure``, it may also be a sign in the room."""
+class Overlays(NamedTuple):
+    """Those of a shot that are ``sure``, and those that are ``doubtful``, because they may be signs in the room."""
 
-    box: Box
-    t0_s: float
-    t1_s: float
-    sure: bool
+    sure: list[TimedBox]
+    doubtful: list[TimedBox]
 
 
 def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) -> list[int]:
@@ -64,38 +65,26 @@ def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) 
 
 def overlays_of(
     lines: Sequence[Lettering], looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]
-) -> list[Overlay]:
-    """Those of the ``lines`` that are overlays, or may be. ``faces`` are those in each look, and ``changes`` the shot's."""
+) -> Overlays:
+    """The overlays among ``lines``, and pictures that pop up. ``faces`` are those in each look, and ``changes`` the shot's."""
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
     changing = [line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)]
     changing += [line for line in lines if line not in changing and _shares_row(line, changing)]
-    found = []
+    found = events.pictures()
     for line in lines:
         t0_s, t1_s, _ = spans[line]
         pinned = bool(line.pinned) and np.mean(line.pinned) >= 0.5 and not line.moved
         if line in changing:
             # The words between two looks may be longer than those that were seen.
-            row = [other.ground for other in changing if _in_one_row(line.box, other.box)]
-            box = Box(min(each.x0 for each in row), line.ground.y0, max(each.x1 for each in row), line.ground.y1)
-            found.append(Overlay(_with_margin(box, line), t0_s, t1_s, sure=True))
+            row = around(other.ground for other in changing if _in_one_row(line.box, other.box))
+            box = Box(row.x0, line.ground.y0, row.x1, line.ground.y1)
+            found.sure.append(TimedBox(_with_margin(box, line), t0_s, t1_s))
         elif pinned:
             drawn = line.level and (line.flat or _is_centred(line.box, changes.size))
-            sure = drawn or np.mean(np.logical_and(line.pinned, line.behind)) >= 0.5
-            found.append(Overlay(_with_margin(line.ground, line), t0_s, t1_s, bool(sure)))
+            sure = line.certain and (drawn or np.mean(np.logical_and(line.pinned, line.behind)) >= 0.5)
+            (found.sure if sure else found.doubtful).append(TimedBox(_with_margin(line.ground, line), t0_s, t1_s))
     return found
-
-
-def during(overlays: Sequence[Overlay], start_s: float, stop_s: float, *, sure: bool) -> list[Box]:
-    """The boxes of those that are shown between two times and are so ``sure``. Boxes that touch become one."""
-    blocks: list[Box] = []
-    for box in (each.box for each in overlays if each.sure is sure and each.t0_s <= stop_s and start_s <= each.t1_s):
-        while touching := [block for block in blocks if block.iou(box) > 0]:
-            blocks = [block for block in blocks if block not in touching]
-            x0, y0, x1, y1 = zip(*((each.x0, each.y0, each.x1, each.y1) for each in (box, *touching)), strict=True)
-            box = Box(min(x0), min(y0), max(x1), max(y1))
-        blocks.append(box)
-    return sorted(blocks, key=lambda block: -block.area)
 
 
 class _Events:
@@ -110,20 +99,39 @@ class _Events:
         times_s, looks_s = self._changes.times_s, self._looks_s
         t0_s = looks_s[line.first - 1] if line.first else times_s[0]
         t1_s = looks_s[line.last + 1] if line.last + 1 < len(looks_s) else times_s[-1]
-        comes = [*self._pops(line, t0_s, looks_s[line.first], line.first)] if line.first else []
-        goes = [*self._pops(line, looks_s[line.last], t1_s, line.last)] if line.last + 1 < len(looks_s) else []
+        comes = [*self._pops(line, t0_s, looks_s[line.first])] if line.first else []
+        goes = [*self._pops(line, looks_s[line.last], t1_s)] if line.last + 1 < len(looks_s) else []
         # It may slide in or out, and change its words on the way.
         t0_s = max(t0_s, comes[0] - _SETTLING_S) if comes else t0_s
         t1_s = min(t1_s, goes[-1] + _SETTLING_S) if goes else t1_s
         return float(t0_s), float(t1_s), bool(comes or goes) and not line.moved
 
-    def _pops(self, line: Lettering, start_s: float, stop_s: float, look: int) -> Iterator[float]:
+    def pictures(self) -> Overlays:
+        """What pops up, with letters or without. It is there until the same place pops again, or else on one side."""
+        times_s, pops = self._changes.times_s, []
+        for at in filter(self._is_local, np.flatnonzero(self._popped.sum(axis=(1, 2)) >= _PICTURE_CELLS)):
+            strong = self._popped[at] & (levels(self._changes.surprise[at]) >= _PICTURE_LEVELS)
+            count, labels = cv2.connectedComponents(strong.astype(np.uint8))
+            parts = (labels == label for label in range(1, count))
+            pops += [(self._changes.box_of(part), float(times_s[at])) for part in parts if part.sum() >= _PICTURE_CELLS]
+        found = Overlays([], [])
+        for number, (box, time_s) in enumerate(pops):
+            later = (at_s for other, at_s in pops[number + 1 :] if other.iou(box) >= 0.5 and at_s < time_s + _SHOWN_S)
+            found.sure.append(TimedBox(box, time_s - _SETTLING_S, next(later, time_s) + _SETTLING_S))
+            found.doubtful.append(TimedBox(box, time_s - _SHOWN_S, time_s + _SHOWN_S))
+        return found
+
+    def _pops(self, line: Lettering, start_s: float, stop_s: float) -> Iterator[float]:
         changes = self._changes
         for at in range(*changes.times_s.searchsorted([start_s, stop_s], "right")):
-            popped = self._popped[at]
-            if popped[changes.cells(line.box)].any(axis=0).mean() >= 0.5 and popped.mean() < _CUT:
-                if not any(popped[changes.cells(face)].mean() >= _CUT for face in self._faces[look]):
-                    yield float(changes.times_s[at])
+            if self._popped[at][changes.cells(line.box)].any(axis=0).mean() >= 0.5 and self._is_local(at):
+                yield float(changes.times_s[at])
+
+    def _is_local(self, at: int) -> bool:
+        """Whether frame ``at`` leaves the room and the faces as they are, which a jump cut does not."""
+        changes = self._changes
+        faces = self._faces[int(np.abs(self._looks_s - changes.times_s[at]).argmin())]
+        return all(cells.mean() < _CUT for cells in (self._popped[at], *(self._popped[at][changes.cells(f)] for f in faces)))
 
 
 def _popped(changes: Changes) -> np.ndarray:
@@ -134,7 +142,7 @@ def _popped(changes: Changes) -> np.ndarray:
 
 def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
     """Words that fade or grow make no sudden change. But they are in the middle, and in one look only."""
-    return line.first == line.last and line.level and not line.moved and _is_centred(line.box, size)
+    return line.first == line.last and line.certain and line.level and not line.moved and _is_centred(line.box, size)
 
 
 def _is_centred(box: Box, size: tuple[int, int]) -> bool:

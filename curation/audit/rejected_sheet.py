@@ -57,6 +57,10 @@ _CHART_HEIGHT = 120
 _DEADLINE_S = 600.0
 _MAIN, _OTHER, _CROP, _BAD = (40, 130, 220), (225, 110, 40), (240, 240, 240), (200, 60, 30)
 _CLIP = [field.name for field in fields(Clip)]
+_OF_THE_CROP = {
+    *("upscale", "padding", "poster", "mirror", "other_face", "face_outside"),
+    *("passer", "overlay", "head_cut_off", "off_centre"),
+}
 _SCOPES = {rule.name: rule.scope for rule in RULES}
 
 
@@ -205,9 +209,12 @@ def _marked(picture: np.ndarray, at: int, rule: str, trace: Trace) -> Picture:
 
     if trace.followed is not None and _SCOPES.get(rule, "window") in {"track", "window"}:
         marked = np.asarray(draw_on(marked, trace.followed.track.record.points[at, :, :2] * [width, height]), np.uint8)
-    if trace.window is not None and rule in {"upscale", "padding", "poster", "mirror", "other_face", "face_outside"}:
+    if trace.window is not None and rule in _OF_THE_CROP:
         crop = trace.window.crop
         frame_of(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP)
+    if trace.window is not None and rule in {"overlay", "passer"}:
+        for box in trace.window._overlays if rule == "overlay" else trace.window.others:
+            frame_of(box, _OTHER)
     if trace.window is not None and rule in {"text", "face_text"}:
         across, down = picture.shape[1::-1]
         for x0, y0, x1, y1 in np.reshape(trace.window.text_boxes or (), (-1, 4)).tolist():

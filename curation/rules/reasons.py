@@ -38,6 +38,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "mirror": ("the crop shows {} of the face's mirror image", "%"),
     "other_face": ("no crop leaves out the other people", ""),
     "other_body": ("other people cover {} of the crop", "%"),
+    "passer": ("somebody walks through {} of the crop", "%"),
     "overlay": ("no crop leaves out the captions or logos, which cover {}", "%"),
     "head_cut_off": ("the head is cut off: the room above the forehead is {} of the face's height", "%"),
     "off_centre": ("the person is at the edge of every crop, {} of its width from the middle", "%"),

@@ -97,6 +97,7 @@ _TABLE = (
     Statistic("mirror_in_crop", "share", "window", "largest share of a head in a mirror that the crop shows"),
     Statistic("other_in_crop", "share", "window", "largest share of another character's head that the crop shows"),
     Statistic("silhouette_share", "share", "window", "share of the crop that the boxes around other people cover"),
+    Statistic("passer_share", "share", "window", "share of the crop that people who walk past cross"),
     Statistic("overlay_share", "share", "window", "share of the crop that captions, logos and other overlays cover"),
     Statistic("headroom", "faces", "window", "median room between the forehead and the top of the crop"),
     Statistic("off_centre", "share", "window", "p90 of the face's distance from the middle, over the crop's width"),

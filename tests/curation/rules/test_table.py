@@ -13,7 +13,7 @@ from tests.curation.expression_json import from_json
 
 # Thresholds for rules that are off by default, by section and setting. Here, every rule is on.
 SWITCHED_ON: dict[str, dict[str, float]] = {
-    "character": {"max_silhouette_share": 0.05},
+    "character": {"max_silhouette_share": 0.05, "max_passer_share": 0.02},
     "sound": {"min_speech_share": 0.5, "max_still_lips_share": 0.2, "min_sync_gain": 0.1, "max_offset_ms": 120},
     "text": {"max_share": 0.01, "max_face_share": 0.05},
 }
@@ -53,6 +53,10 @@ GOOD = {
     "poster_in_crop": 0.0,
     "other_in_crop": 0.0,
     "silhouette_share": 0.0,
+    "passer_share": 0.0,
+    "overlay_share": 0.0,
+    "headroom": 0.5,
+    "off_centre": 0.05,
     "face_crop_share": 0.3,
     "mirror_in_crop": 0.0,
     "frozen_share": 0.0,
@@ -123,6 +127,10 @@ TABLE = [
     ("mirror", {"mirror_in_crop": 0.0}, {"mirror_in_crop": 0.1}, 0.1, 0),
     ("other_face", {"other_in_crop": 0.0}, {"other_in_crop": 0.1}, 0.1, 0),
     ("other_body", {"silhouette_share": 0.05}, {"silhouette_share": 0.1}, 0.1, 0.05),
+    ("passer", {"passer_share": 0.02}, {"passer_share": 0.1}, 0.1, 0.02),
+    ("overlay", {"overlay_share": 0.0}, {"overlay_share": 0.01}, 0.01, 0),
+    ("head_cut_off", {"headroom": 0.1}, {"headroom": 0.05}, 0.05, 0.1),
+    ("off_centre", {"off_centre": 0.22}, {"off_centre": 0.3}, 0.3, 0.22),
     ("frozen", {"frozen_share": 0.3}, {"frozen_share": 0.31}, 0.31, 0.3),
     ("blurred", {"sharpness": 30.0}, {"sharpness": 29.0}, 29, 30),
     ("identity", {"identity_shift_cm": 0.42}, {"identity_shift_cm": 0.43}, 0.43, 0.42),

@@ -2,7 +2,6 @@
 
 import json
 from collections import Counter
-from types import SimpleNamespace
 
 import cv2
 import numpy as np
@@ -12,7 +11,7 @@ from faceloom import config as configs
 from faceloom.building._recipe import Recipe
 from faceloom.curation._framing.export_crop import face_in
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
-from faceloom.curation._select.trial import _crop
+from faceloom.curation._select.framing import crop_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
@@ -137,7 +136,7 @@ def test_no_crop_of_a_build_that_passes_breaks_a_rule_on_size(target, overrides)
         )
         around = Surroundings({kind: [] for kind in ASIDE}, [head] * (number % 4 == 1), bodies=[body] * (number % 2))
         subject = around.subject(boxes, tall, (0, 0, *size.tolist()))
-        crop = _crop(SimpleNamespace(clip_id=str(number), neighbours=around.large), subject, around, config)
+        crop = crop_of(str(number), subject, around, config.export, config)
         assert tall / crop.h >= 0.15
         statistics = face_in(crop, subject) | around.statistics(crop, subject)
         broken = first_failure(statistics, config)

@@ -1,0 +1,179 @@
+"""Footage as editors leave it, made of a man who talks: jump cuts, transitions, captions, filler, and people who pass."""
+
+import cv2
+import numpy as np
+import pytest
+
+from faceloom import config
+from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import probe
+from faceloom.curation.manifest.clips import Clip
+from faceloom.landmarks.landmarker import Box
+from tests import videos
+
+FPS, WIDTH, HEIGHT = 30, 640, 360
+LEFT, TOP = 146, 40
+"""Where the man's picture of 348 × 288 px stands in the room."""
+FACE = Box(262, 125, 372, 250)
+SETTINGS = [
+    *("export.sizes=[[320,192],[192,320],[256,256]]", "window.frames=16", "window.min_frames=16", "measures={}"),
+    *("occlusion.hands=false", "motion.min_head_range_deg=1", "motion.max_roll_deg=45", "character.silhouettes=false"),
+]
+
+
+def settings(*more):
+    return config.load(CurationConfig, "build", [*SETTINGS, *more])
+
+
+@pytest.fixture(scope="module")
+def tools(task_file):
+    return FaceTools.load(task_file, settings())
+
+
+@pytest.fixture(scope="module")
+def talk(man):
+    """Four seconds of the man in front of a wall with some texture, into which his picture fades."""
+    random = np.random.default_rng(0)
+    wall = cv2.resize(random.integers(70, 150, (24, 40, 3), np.uint8), (WIDTH, HEIGHT), interpolation=cv2.INTER_CUBIC)
+    weight = np.zeros((HEIGHT, WIDTH), np.float32)
+    weight[TOP + 20 : TOP + 268, LEFT + 30 : LEFT + 318] = 1
+    weight = cv2.blur(weight, (39, 39))
+    frames = np.stack([wall] * len(man))
+    for frame, own in zip(frames, man, strict=True):
+        frame[TOP : TOP + 288, LEFT : LEFT + 348] = cv2.resize(own[:, :174], (348, 288), interpolation=cv2.INTER_CUBIC)
+        frame[:] = cv2.blendLinear(frame, wall, weight, 1 - weight)
+    return frames
+
+
+@pytest.fixture
+def select(tools, tmp_path):
+    def select(frames, *more):
+        """The selection, which the stored analysis alone must give again."""
+        clip, now = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS))), settings(*more)
+        store = Store(clip.clip_id, "source")
+        selection = ClipPipeline(clip, tools, now, StepClock(), store).decide(probe(clip.path))
+        parts = [part for _, part in results_in(store.tables(), PARTS)]
+        stored = Store(clip.clip_id, "source", store.tables(), footage=False)
+        again = ClipPipeline(clip, tools.canonical, now, StepClock(), stored).decide_parts(parts)
+        assert (again.stretches, crops(again)) == (selection.stretches, crops(selection))
+        return selection
+
+    return select
+
+
+def crops(selection):
+    return [each.window.crop for each in selection.chosen]
+
+
+def spans(selection):
+    """The first and the last source frame of each window."""
+    return [each.lane.sampling.indices[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
+
+
+def rules(selection):
+    return {each.rule for each in selection.stretches}
+
+
+def write(frame, text, x, y, scale=0.8):
+    """White letters with a black outline. Returns their box."""
+    for colour, thickness in (((0, 0, 0), 5), ((255, 255, 255), 2)):
+        cv2.putText(frame, text, (x, y), cv2.FONT_HERSHEY_SIMPLEX, scale, colour, thickness, cv2.LINE_AA)
+    (width, height), _ = cv2.getTextSize(text, cv2.FONT_HERSHEY_SIMPLEX, scale, 2)
+    return Box(x, y - height, x + width, y)
+
+
+def test_clean_footage_is_filled_with_windows_of_one_shape(select, talk):
+    selection = select(talk)
+    assert len(selection.chosen) == 3
+    assert {crop.size for crop in crops(selection)} == {(320, 192)}
+
+
+def test_no_window_spans_a_jump_cut(select, talk):
+    cut = np.concatenate([talk[:25], talk[48:]])
+    assert any(first < 25 <= last for first, last in spans(select(cut, "edits.find=false")))
+    assert [first >= 25 for first, _ in spans(select(cut))] == [True]
+
+
+def flash(frame, share):
+    return cv2.addWeighted(frame, 1 - 0.35 * share, np.full_like(frame, 255), 0.35 * share, 0)
+
+
+def zoom(frame, share):
+    move = cv2.getRotationMatrix2D(FACE.centre, 0, 1 + 0.3 * share)
+    return cv2.warpAffine(frame, move, (WIDTH, HEIGHT), borderMode=cv2.BORDER_REFLECT)
+
+
+@pytest.mark.parametrize("effect", [flash, zoom])
+def test_no_window_has_a_frame_of_a_transition(select, talk, effect):
+    frames = talk.copy()
+    frames[56:59] = [effect(frame, share) for frame, share in zip(talk[56:59], (0.5, 1, 0.5), strict=True)]
+    found = spans(select(frames))
+    assert len(found) == 2
+    assert all(last < 56 or first > 58 for first, last in found)
+
+
+def test_a_crop_leaves_out_subtitles_and_a_logo(select, talk):
+    frames, boxes = talk[:90].copy(), set()
+    for at, frame in enumerate(frames):
+        boxes |= {write(frame, ("This is the first line", "and here is another one")[at >= 45], 190, 345)}
+        boxes |= {write(frame, "CHANNEL", 520, 30)}
+    assert any(crop.part_inside(box) for crop in crops(select(frames, "overlays.find=false")) for box in boxes)
+    found = crops(select(frames))
+    assert len(found) == 2
+    assert not any(crop.part_inside(box) for crop in found for box in boxes)
+    assert all(crop.part_inside(FACE) == 1 for crop in found)
+
+
+def test_a_caption_that_no_crop_avoids_costs_only_its_time(select, talk):
+    frames = talk.copy()
+    for frame in frames[:50]:
+        write(frame, "BREAKING NEWS", 220, 250)
+    selection = select(frames)
+    assert [first >= 50 for first, _ in spans(selection)] == [True]
+    assert "overlay" in rules(selection)
+
+
+def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk):
+    frames = talk.copy()
+    for at, frame in enumerate(frames):
+        write(frame, "UNIVERSITY", 255 + round(6 * np.sin(at / 9)), 262 + round(4 * np.cos(at / 7)), 0.7)
+        write(frame, "EXIT", 385, 120, 0.7)
+    assert len(select(frames).chosen) == 3
+
+
+def test_blurred_filler_is_no_part_of_the_picture(select, talk):
+    frames = np.stack([cv2.blur(cv2.resize(frame[120:240, 214:426], (WIDTH, HEIGHT)), (45, 45)) for frame in talk[:60]])
+    frames[:, :, 200:440] = talk[:60, :, 200:440]
+    (crop,) = crops(select(frames))
+    assert 200 <= crop.x < crop.x + crop.w <= 440
+
+
+def test_an_inset_in_the_corner_of_a_slide_is_the_picture(select, talk):
+    frames = np.full_like(talk[:60], 235)
+    frames[:, 100:, 360:] = talk[:60, 50:310, 180:460]
+    (crop,) = crops(select(frames))
+    assert min(crop.x - 360, crop.y - 100) >= 0
+
+
+def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):
+    frames = np.pad(talk, ((0, 0), (0, 0), (300, 300), (0, 0)), mode="edge")
+    coat = cv2.resize(np.random.default_rng(1).integers(0, 256, (16, 8, 3), np.uint8), (150, 330))
+    for at, x in enumerate(range(0, 560, 20)):  # he turns back in front of the man, and never covers the face
+        for frame in (frames[at], frames[55 - at]):
+            frame[30:, x * 3 // 4 :][:, :150] = coat
+    assert len(select(frames, "character.max_passer_share=null").chosen) == 3
+    selection = select(frames)
+    assert "passer" in rules(selection)
+    assert all(first > 35 for first, _ in spans(selection)) and selection.chosen
+
+
+@pytest.mark.parametrize(("part", "rule"), [(np.s_[:, 125:], "head_cut_off"), (np.s_[:, :, 250:], "off_centre")])
+def test_if_no_crop_is_good_a_rule_says_why_but_not_for_a_framing_that_was_asked_for(select, talk, part, rule):
+    frames, wide = talk[:60][part][:, :234], "export.sizes=[[320,192]]"
+    assert select(frames, wide).rejected.rule == rule
+    assert select(frames, wide, "export.framing=wide").chosen
