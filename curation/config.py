@@ -144,6 +144,11 @@ class CurationConfig(Section):
 
     _own: tuple[Own, ...] = PrivateAttr(())
 
+    @property
+    def _every_second(self) -> bool:
+        """Whether shots are filled with windows. If not, only the best windows of a clip's main character are taken."""
+        return self.window.tile or self.character.each
+
     @field_validator("measures", mode="before")
     @classmethod
     def _empty_measures(cls, given: Any) -> Any:

@@ -29,7 +29,7 @@ from faceloom.shards._format.analysis import Tables
 
 def takes_every_second(clip: Clip, config: CurationConfig) -> bool:
     """Whether each shot of ``clip`` is filled with windows. If not, only the best windows of its main character are taken."""
-    return config.window.tile or config.character.each or clip.box is not None
+    return config._every_second or clip.box is not None
 
 
 class ClipPipeline:

@@ -41,7 +41,7 @@ class Reselected:
 
 def can_reselect(dataset: Path, was: CurationConfig) -> bool:
     """Whether a dataset that was built with ``was`` has an analysis, and has tried every second."""
-    return (was.window.tile or was.character.each) and bool(analysed_parts(dataset))
+    return was._every_second and bool(analysed_parts(dataset))
 
 
 def reselect_dataset(

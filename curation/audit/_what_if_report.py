@@ -34,7 +34,7 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     was = recorded_config(DatasetRecord.load(dataset).config)
     config, fragments = reconfigured(was, source, overrides), Fragments(dataset)
     deciding = _Deciding(was, config, _batches_of(fragments, was), values=False)
-    time = TimeSurvey(was, config) if was.window.tile or was.character.each else None
+    time = TimeSurvey(was, config) if was._every_second else None
     first: list[Move] = []
 
     def decide() -> Iterator[Iterator[Move]]:

@@ -51,7 +51,7 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
         recipe = changed(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
     config = reconfigured(was, None, asked.overrides) if recipe is None else settings_of(recipe, was)
     same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)
-    if not (same_pieces and (config.window.tile or config.character.each)):
+    if not (same_pieces and config._every_second):
         if reshaped or samples is not None:
             raise UserError("the stored analysis says nothing about other pieces, or about a clip's best windows")
         return None
