@@ -49,7 +49,11 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     found = {name: Counter[str]() for name in finders}
     for number, talker in enumerate(talkers):
         (frames, fps), random = _frames_of(talker), np.random.default_rng(number)
-        versions = [(frames, []), *(_jumping(frames, fps, random) for _ in range(3)), _with_transitions(frames, fps, number)]
+        versions = [
+            (frames, []),
+            *(_jumping(frames, fps, random) for _ in range(3)),
+            _with_transitions(frames, fps, number),
+        ]
         for version, (edited, edits) in enumerate(versions):
             path = _written(folder / f"edits_{number}_{version}.mp4", edited, fps)
             made.update(kind for kind, _, _ in edits)
@@ -63,7 +67,9 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     minutes = sum(talker.seconds for talker in talkers) / 60
     table = Table("", _JUMPS, *_TRANSITIONS, f"false cuts in {minutes:.1f} min")
     for name, counts in found.items():
-        table.add_row(name, *(f"{counts[kind]} of {made[kind]}" for kind in (_JUMPS, *_TRANSITIONS)), str(counts["false"]))
+        table.add_row(
+            name, *(f"{counts[kind]} of {made[kind]}" for kind in (_JUMPS, *_TRANSITIONS)), str(counts["false"])
+        )
     return table
 
 
@@ -163,5 +169,7 @@ def _letter(frame: np.ndarray, time_s: float) -> Iterator[Box]:
         (wide, tall), _ = cv2.getTextSize(text, cv2.FONT_HERSHEY_SIMPLEX, scale, 2)
         left, base = round(min(x * width - wide / 2, width - wide - 4)), round(y * height)
         for level, thickness in ((0, 5), (255, 2)):
-            cv2.putText(frame, text, (left, base), cv2.FONT_HERSHEY_SIMPLEX, scale, (level,) * 3, thickness, cv2.LINE_AA)
+            cv2.putText(
+                frame, text, (left, base), cv2.FONT_HERSHEY_SIMPLEX, scale, (level,) * 3, thickness, cv2.LINE_AA
+            )
         yield Box(left, base - tall, left + wide, base)

@@ -77,7 +77,9 @@ def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: Cur
 
 def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Candidate:
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
-    return Candidate(*trial.window, trial.crop, record, trial.statistics(), others=trial.others, _overlays=trial.overlays)
+    return Candidate(
+        *trial.window, trial.crop, record, trial.statistics(), others=trial.others, _overlays=trial.overlays
+    )
 
 
 def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:

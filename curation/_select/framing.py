@@ -12,8 +12,8 @@ from faceloom.curation._framing.crop import CropWindow, choose_window_without, o
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
 from faceloom.curation._framing.neighbours import sample_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
-from faceloom.curation._vision.timed_boxes import during
 from faceloom.curation._vision.silhouettes import between
+from faceloom.curation._vision.timed_boxes import during
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
@@ -40,8 +40,12 @@ class Framed:
     def statistics(self) -> dict[str, float]:
         """Those of the face's size and place, and of what else the crop shows."""
         crop, subject = self.crop, self.subject
-        face = face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
-        return face | self.around.statistics(crop, subject) | (composition(crop, subject.boxes) if self.composed else {})
+        face = (
+            face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
+        )
+        return (
+            face | self.around.statistics(crop, subject) | (composition(crop, subject.boxes) if self.composed else {})
+        )
 
 
 def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> Framed:
@@ -54,7 +58,9 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     return _framed(clip, window, export, config)
 
 
-def crop_of(name: str, subject: Subject, around: Surroundings, export: ExportConfig, config: CurationConfig) -> CropWindow:
+def crop_of(
+    name: str, subject: Subject, around: Surroundings, export: ExportConfig, config: CurationConfig
+) -> CropWindow:
     """The crop of ``subject`` in one of the sizes of ``export``, or else a sample's, whose random choices ``name`` seeds."""
     least = config.character.min_face_window_share
 
@@ -86,7 +92,9 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
 
 def _framed(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> Framed:
     part, frames = slice(*window), clip._per_frame
-    around = _surroundings(clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config)
+    around = _surroundings(
+        clip, (float(clip.sampling.times_s[part][0]), float(clip.sampling.times_s[part][-1])), config
+    )
     found = clip.track.record.found[part]
     subject = around.subject(frames.boxes[part][found], median(frames.heights_px[part][found]), clip.census.content)
     in_crop = clip.neighbours is not None or bool(export.sizes)

@@ -44,7 +44,9 @@ class Lettering:
     behind: list[bool] = field(default_factory=list)
 
 
-def follow_lettering(frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]], finder: LineFinder) -> list[Lettering]:
+def follow_lettering(
+    frames: Iterable[np.ndarray], faces: Sequence[Sequence[Box]], finder: LineFinder
+) -> list[Lettering]:
     """The text in ``frames`` (uint8 RGB ``[H, W, 3]``). ``faces`` are those in each, whose eyes and teeth look like text."""
     found: list[Lettering] = []
     before: np.ndarray | None = None
@@ -91,7 +93,10 @@ def _stays(line: Lettering, own: np.ndarray, other: np.ndarray, scale: float) ->
     changed = cv2.absdiff(own, other) > _CHANGED
     around = _place(line.ground, scale, own.shape, len(patch))
     inside = _place(line.ground, scale, own.shape)
-    above, below = changed[around[0].start : inside[0].start, inside[1]], changed[inside[0].stop : around[0].stop, inside[1]]
+    above, below = (
+        changed[around[0].start : inside[0].start, inside[1]],
+        changed[inside[0].stop : around[0].stop, inside[1]],
+    )
     # On both sides, because hands move above a sign on a desk.
     line.behind.append(all(side.size and side.mean() >= _BEHIND for side in (above, below)))
     return True
@@ -99,7 +104,9 @@ def _stays(line: Lettering, own: np.ndarray, other: np.ndarray, scale: float) ->
 
 def _shift_px(patch: np.ndarray, there: np.ndarray) -> float:
     """How far the strongest edges of ``patch`` have moved, if that is less than a pixel: one step of Lucas and Kanade."""
-    gradients = np.stack([cv2.Sobel(patch, cv2.CV_32F, *axis, scale=1 / 8).ravel() for axis in ((1, 0), (0, 1))], axis=1)
+    gradients = np.stack(
+        [cv2.Sobel(patch, cv2.CV_32F, *axis, scale=1 / 8).ravel() for axis in ((1, 0), (0, 1))], axis=1
+    )
     strength = np.linalg.norm(gradients, axis=1)
     strong = strength >= np.quantile(strength, 0.8)
     difference = there.ravel().astype(np.float32) - patch.ravel()

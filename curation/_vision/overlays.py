@@ -53,7 +53,9 @@ def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) 
     for face in faces:
         popped[(slice(None), *changes.cells(face))] = False
     due_s = changes.times_s[(popped[:, :, 1:] & popped[:, :, :-1]).any(axis=(1, 2))] + _SETTLING_S
-    first, last = np.minimum(times_s.searchsorted([times_s[0] + _SETTLING_S, times_s[-1] - _SETTLING_S]), len(times_s) - 1)
+    first, last = np.minimum(
+        times_s.searchsorted([times_s[0] + _SETTLING_S, times_s[-1] - _SETTLING_S]), len(times_s) - 1
+    )
     looks = [int(first)]
     while True:
         last_s = times_s[looks[-1]]
@@ -131,7 +133,9 @@ class _Events:
         """Whether frame ``at`` leaves the room and the faces as they are, which a jump cut does not."""
         changes = self._changes
         faces = self._faces[int(np.abs(self._looks_s - changes.times_s[at]).argmin())]
-        return all(cells.mean() < _CUT for cells in (self._popped[at], *(self._popped[at][changes.cells(f)] for f in faces)))
+        return all(
+            cells.mean() < _CUT for cells in (self._popped[at], *(self._popped[at][changes.cells(f)] for f in faces))
+        )
 
 
 def _popped(changes: Changes) -> np.ndarray:

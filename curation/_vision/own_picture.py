@@ -76,7 +76,9 @@ def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray, within: Boun
         ground = [grey[c:d, x + 2 * _RIM * (1 if x == b else -1)] for x in upright]
         ground += [grey[y + 2 * _RIM * (1 if y == d else -1), a:b] for y in level]
         if closed or all(map(_is_flat, ground)):  # else it is a door, or a board behind the person
-            found.append((a + _RIM * (a != left), b - _RIM * (b != right), c + _RIM * (c != top), d - _RIM * (d != bottom)))
+            found.append(
+                (a + _RIM * (a != left), b - _RIM * (b != right), c + _RIM * (c != top), d - _RIM * (d != bottom))
+            )
     return min(found, key=lambda each: (each[1] - each[0]) * (each[3] - each[2]))
 
 
