@@ -9,7 +9,7 @@ from faceloom.landmarks.landmarker import Box, Region
 _OFF_CENTRE = 0.08  # of the crop's width, which looks as good as the very middle
 _ABOVE = 0.12  # of the crop's height, at most, above the box of the head
 _LEVEL_SHARE, _UPRIGHT_SHARE = 0.24, 0.18
-"""The face's share of the height in a medium shot, which ends near the waist: in a wide or square crop, and an upright one."""
+"""The face's share of the height in a medium shot, which ends near the waist: in a level crop, and in an upright one."""
 
 
 def medium_shot_px(face_px: float, aspect: float) -> float:

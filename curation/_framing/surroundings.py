@@ -47,7 +47,7 @@ class Surroundings:
         best = plain = self._apart(subject, choose, limits)
         head, avoid = subject.place.head, list(subject.avoid)
         wishes = [(self.overlays or (), True), (self.passers or (), True)]
-        wishes += [([sign], False) for sign in self.signs[:_MOST_SIGNS]]
+        wishes += [([sign], False) for sign in [*filter(best.part_inside, self.signs)][:_MOST_SIGNS]]
         for wished, needed in wishes:
             if any(map(best.part_inside, wished)):
                 crop = self._apart(subject.avoiding([*avoid, *wished]), choose, limits)

@@ -75,17 +75,18 @@ def crop_of(
 
 
 def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
-    """The size in which most windows of ``shot`` have a good crop. Of equals, the one that most would choose."""
+    """The size in which most windows of ``shot`` have a good crop; of equals, that with fewest signs, or most chosen."""
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
     firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
     windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
     chosen = [_framed(clip, window, config.export, config).crop.size for window in windows]
 
-    def merit(size: tuple[int, int]) -> tuple[int, int]:
+    def merit(size: tuple[int, int]) -> tuple[int, int, int]:
         alone = config.export.model_copy(update={"sizes": (size,)})
-        good = sum(first_failure(_framed(clip, each, alone, config).statistics, config) is None for each in windows)
-        return good, chosen.count(size)
+        tried = (_framed(clip, window, alone, config) for window in windows)
+        good = [each for each in tried if first_failure(each.statistics, config) is None]
+        return len(good), -sum(any(map(each.crop.part_inside, each.around.signs)) for each in good), chosen.count(size)
 
     return max(config.export.sizes, key=merit)
 
@@ -110,6 +111,7 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: Curat
     heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
-    overlays, signs = (None, []) if clip.overlays is None else (during(found, *span_s) for found in clip.overlays)
+    overlays = None if clip.overlays is None else during(clip.overlays.sure, *span_s)
+    signs = [] if clip.overlays is None else during(clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
     return Surroundings(aside, large, small, bodies, overlays, signs, passers)

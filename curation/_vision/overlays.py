@@ -34,6 +34,7 @@ _SETTLING_S = 0.25  # a caption may grow into its place
 _POP, _POP_LEVELS = 0.7, 6.0  # excess and change of a cell in which something appears
 _CUT = 0.3  # if this share of all cells does so, the whole picture has changed
 _PICTURE_CELLS, _PICTURE_LEVELS = 6, 16.0  # the least of a pop that is no text
+_RESTING_S, _REST_LEVELS = 0.4, 1.0
 _SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
 _CENTRED = 0.02  # of the frame's width
 _MARGIN = 0.3  # of a line's height, for its outline and shadow
@@ -47,7 +48,7 @@ class Overlays(NamedTuple):
 
 
 def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) -> list[int]:
-    """Which of a shot's frames at ``times_s[T]`` to search: both ends, and those after something appeared beside ``faces``."""
+    """Which of a shot's frames at ``times_s[T]`` to search: both ends, and those after a pop beside the ``faces``."""
     changes = changes.between(times_s[0], times_s[-1])
     popped = _popped(changes)
     for face in faces:
@@ -68,7 +69,7 @@ def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) 
 def overlays_of(
     lines: Sequence[Lettering], looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]
 ) -> Overlays:
-    """The overlays among ``lines``, and pictures that pop up. ``faces`` are those in each look, and ``changes`` the shot's."""
+    """The overlays among the ``lines`` of a shot, and pictures that pop up. ``faces`` are those in each look."""
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
     changing = [line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)]
@@ -111,11 +112,12 @@ class _Events:
     def pictures(self) -> Overlays:
         """What pops up, with letters or without. It is there until the same place pops again, or else on one side."""
         times_s, pops = self._changes.times_s, []
-        for at in filter(self._is_local, np.flatnonzero(self._popped.sum(axis=(1, 2)) >= _PICTURE_CELLS)):
+        for at in filter(self._is_local, np.flatnonzero(self._popped.sum(axis=(1, 2)) >= _PICTURE_CELLS).tolist()):
             strong = self._popped[at] & (levels(self._changes.surprise[at]) >= _PICTURE_LEVELS)
             count, labels = cv2.connectedComponents(strong.astype(np.uint8))
             parts = (labels == label for label in range(1, count))
-            pops += [(self._changes.box_of(part), float(times_s[at])) for part in parts if part.sum() >= _PICTURE_CELLS]
+            pictures = (part for part in parts if part.sum() >= _PICTURE_CELLS and self._rests(part, at))
+            pops += [(self._changes.box_of(part), float(times_s[at])) for part in pictures]
         found = Overlays([], [])
         for number, (box, time_s) in enumerate(pops):
             later = (at_s for other, at_s in pops[number + 1 :] if other.iou(box) >= 0.5 and at_s < time_s + _SHOWN_S)
@@ -128,6 +130,14 @@ class _Events:
         for at in range(*changes.times_s.searchsorted([start_s, stop_s], "right")):
             if self._popped[at][changes.cells(line.box)].any(axis=0).mean() >= 0.5 and self._is_local(at):
                 yield float(changes.times_s[at])
+
+    def _rests(self, cells: np.ndarray, at: int) -> bool:
+        """Whether ``cells`` stand still just before or after frame ``at``. A hand that jerks in choppy video does not."""
+        change, frames = self._changes.change, max(1, round(_RESTING_S * self._changes.fps))
+        sides = change[max(0, at - frames) : at], change[at + 1 : at + 1 + frames]
+        return any(
+            len(side) == frames and np.median(levels(side[:, cells].max(axis=0))) <= _REST_LEVELS for side in sides
+        )
 
     def _is_local(self, at: int) -> bool:
         """Whether frame ``at`` leaves the room and the faces as they are, which a jump cut does not."""

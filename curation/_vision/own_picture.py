@@ -86,7 +86,7 @@ def _without_bars(grey: np.ndarray, bounds: Bounds, face: np.ndarray) -> Bounds:
     """The picture may have had black bars before it was put there."""
     left, right, top, bottom = bounds
     black = grey[top:bottom, left:right] <= 4 * _FLAT
-    lines = black.all(axis=0), black.all(axis=1)
+    lines = [np.asarray(black.all(axis=axis)) for axis in (0, 1)]
     bars = [int(np.cumprod(each[::way]).sum()) for each in lines for way in (1, -1)]
     room = face[0] - left, right - face[1], face[2] - top, bottom - face[3]
     a, b, c, d = (bar + 1 if 0 < bar < most else 0 for bar, most in zip(bars, room, strict=True))

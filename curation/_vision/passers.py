@@ -55,7 +55,7 @@ def _way(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: C
         return []
     found, step = [], max(1, round(_STEP_S * changes.fps))
     for first in range(0, len(cells), step):
-        box, (t0_s, t1_s) = changes.box_of(cells[first : first + step].any(axis=0)), times_s[first:][:step][[0, -1]]
+        box, (t0_s, t1_s) = changes.box_of(cells[first : first + step].max(axis=0)), times_s[first:][:step][[0, -1]]
         found.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
         if large[first : first + step].any() and box.x0 <= own.x1 + cell[0] and own.x0 - cell[0] <= box.x1:
             found.append(TimedBox(face, float(t0_s) - _BEHIND_S, float(t1_s) + _BEHIND_S))

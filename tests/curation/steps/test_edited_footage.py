@@ -96,7 +96,7 @@ def test_clean_footage_is_filled_with_windows_of_one_shape(select, talk):
 def test_no_window_spans_a_jump_cut(select, talk):
     cut = np.concatenate([talk[:25], talk[48:]])
     assert any(first < 25 <= last for first, last in spans(select(cut, "edits.find=false")))
-    assert [first >= 25 for first, _ in spans(select(cut))] == [True]
+    assert [first >= 25 for first, _ in spans(select(cut))] == [True, True]
 
 
 def flash(frame, share):
@@ -138,6 +138,14 @@ def test_a_caption_that_no_crop_avoids_costs_only_its_time(select, talk):
     assert "overlay" in rules(selection)
 
 
+def test_a_picture_that_pops_up_stays_outside(select, talk):
+    frames = talk.copy()
+    frames[20:100, 60:160, 430:540] = (250, 200, 0)
+    found = crops(select(frames))
+    assert len(found) == 3
+    assert not any(crop.part_inside(Box(430, 60, 540, 160)) for crop in found)
+
+
 def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk):
     frames = talk.copy()
     for at, frame in enumerate(frames):
@@ -162,14 +170,13 @@ def test_an_inset_in_the_corner_of_a_slide_is_the_picture(select, talk):
 
 def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):
     frames = np.pad(talk, ((0, 0), (0, 0), (300, 300), (0, 0)), mode="edge")
-    coat = cv2.resize(np.random.default_rng(1).integers(0, 256, (16, 8, 3), np.uint8), (150, 330))
-    for at, x in enumerate(range(0, 560, 20)):  # he turns back in front of the man, and never covers the face
-        for frame in (frames[at], frames[55 - at]):
-            frame[30:, x * 3 // 4 :][:, :150] = coat
-    assert len(select(frames, "character.max_passer_share=null").chosen) == 3
-    selection = select(frames)
+    coat = cv2.resize(np.random.default_rng(1).integers(20, 120, (16, 8, 3), np.uint8), (150, 330))
+    for frame, x in zip(frames, range(-150, 480, 15), strict=False):  # he comes in, and vanishes behind the man
+        frame[30:, max(x, 0) : min(x + 150, 480)] = coat[:, max(-x, 0) : 480 - x]
+    blind, selection = (select(frames, *more) for more in (["character.max_passer_share=null"], []))
+    assert spans(blind)[0][0] == 0, blind.stretches
     assert "passer" in rules(selection)
-    assert all(first > 35 for first, _ in spans(selection)) and selection.chosen
+    assert spans(selection)[0][0] > 40
 
 
 @pytest.mark.parametrize(("part", "rule"), [(np.s_[:, 125:], "head_cut_off"), (np.s_[:, :, 250:], "off_centre")])
