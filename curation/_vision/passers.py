@@ -57,6 +57,7 @@ def _way(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: C
     for first in range(0, len(cells), step):
         box, (t0_s, t1_s) = changes.box_of(cells[first : first + step].max(axis=0)), times_s[first:][:step][[0, -1]]
         found.append(TimedBox(box, float(t0_s) - _STEP_S, float(t1_s) + _STEP_S))
-        if large[first : first + step].any() and box.x0 <= own.x1 + cell[0] and own.x0 - cell[0] <= box.x1:
+        gap = max(box.x0 - own.x1, own.x0 - box.x1)
+        if large[first : first + step].any() and gap <= 2 * cell[0]:  # the own place was rounded to cells
             found.append(TimedBox(face, float(t0_s) - _BEHIND_S, float(t1_s) + _BEHIND_S))
     return found

@@ -174,7 +174,7 @@ def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):
     for frame, x in zip(frames, range(-150, 480, 15), strict=False):  # he comes in, and vanishes behind the man
         frame[30:, max(x, 0) : min(x + 150, 480)] = coat[:, max(-x, 0) : 480 - x]
     blind, selection = (select(frames, *more) for more in (["character.max_passer_share=null"], []))
-    assert spans(blind)[0][0] == 0, blind.stretches
+    assert spans(blind)[0][0] == 0
     assert "passer" in rules(selection)
     assert spans(selection)[0][0] > 40
 
