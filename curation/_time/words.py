@@ -27,12 +27,12 @@ LABELS = {
     "face_too_small": "face too small",
     "face_too_small_in_window": "face too small for the crop",
     "face_too_large": "face too close",
-    "face_lost": "face lost",
+    "face_lost": "face turned away, hidden or gone",
     "shot_too_short": "shot too short",
     "second_face_in_shot": "not alone for long enough",
     "no_window": "face lost too often",
     "face_outside": "face partly out of the picture",
-    "poster": "face on a poster or screen",
+    "poster": "motionless face, as on a poster",
     "mirror": "mirror image",
     "other_face": "another person in every crop",
     "other_body": "another person's body in the crop",
@@ -69,6 +69,8 @@ _UNUSED = {
     TAKEN_DOWN: "this person was taken down",
     TO_RECOMPUTE: "the thresholds were changed, so its clip must be curated again",
 }
+_LAST_FRAME_S = 0.25
+"""A stretch is longer than the shot in it by its last frame, which is shown for less than this."""
 
 
 def label(outcome: str, rule: str | None, config: CurationConfig | None = None) -> str:
@@ -92,11 +94,22 @@ def reason(stretch: Mapping[str, Any], config: CurationConfig | None) -> str:
     outcome, rule = stretch["outcome"], stretch["rule"]
     if outcome == "rejected" and stretch["value"] is not None:
         with suppress(KeyError):  # a rule of another version
-            words = in_words(rule, stretch["value"], stretch["threshold"], config)
-            # Nobody has looked for a face in a shot that is too short for a lane.
-            unseen = rule == "shot_too_short" and stretch["lane"] is None and stretch["face"] is None
-            return words.replace("the face can be followed", "the picture lasts") if unseen else words
+            return _of_length(stretch) or in_words(rule, stretch["value"], stretch["threshold"], config)
     return _UNUSED.get(rule, rule) if outcome == "unused" else label(outcome, rule)
+
+
+def _of_length(stretch: Mapping[str, Any]) -> str | None:
+    """The reason of a stretch that is lost in pieces too short for a sample. Its value is that of only one piece."""
+    rule, value, least_s = stretch["rule"], stretch["value"], stretch["threshold"]
+    has_person = stretch["face"] is not None
+    if rule in ("face_lost", "no_face") and has_person:
+        return f"the person turns away, is hidden or leaves; a sample needs the face for {least_s:.1f} s in a row"
+    if rule == "shot_too_short" and (has_person or stretch["lane"] is None):
+        if value == 0 or stretch["t1_s"] - stretch["t0_s"] > value + _LAST_FRAME_S:
+            return f"cuts or transitions follow each other; a sample needs a shot of {least_s:.1f} s"
+        if not has_person:  # nobody has looked for a face in it
+            return f"the shot lasts only {stretch['t1_s'] - stretch['t0_s']:.1f} s, too short for a sample"
+    return None
 
 
 def amount(seconds: float, whole_s: float) -> str:

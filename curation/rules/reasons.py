@@ -32,9 +32,9 @@ _WORDS: dict[str, tuple[str, str]] = {
     "face_lost": ("the face can be followed for {}", "s"),
     "shot_too_short": ("the face can be followed for {} without a cut", "s"),
     "second_face_in_shot": ("the face is alone in the picture for {} without a cut", "s"),
-    "no_window": ("the face is lost too often in every part of the clip", ""),
+    "no_window": ("the face is lost too often for any window", ""),
     "face_outside": ("part of the face is outside the picture in {} of the frames", "%"),
-    "poster": ("the crop shows {} of a face on a poster or screen", "%"),
+    "poster": ("the crop shows {} of a face that does not move, as on a poster or screen", "%"),
     "mirror": ("the crop shows {} of the face's mirror image", "%"),
     "other_face": ("no crop leaves out the other people", ""),
     "other_body": ("other people cover {} of the crop", "%"),
@@ -55,6 +55,14 @@ _WORDS: dict[str, tuple[str, str]] = {
     "padding": ("black bars would fill {} of the width", "%"),
     **dict(row for each in built_in(CurationConfig()).values() for row in _words_of(each.limits, each.statistics)),
 }
+# Nobody says that something lasts for 0 s.
+_OF_NO_TIME = {
+    "too_short": "has only one frame",
+    "no_face": "no face is found",
+    "face_lost": "the face cannot be followed",
+    "shot_too_short": "the face cannot be followed without a cut",
+    "second_face_in_shot": "the face is not alone in the picture",
+}
 
 
 def in_words(rule: str, value: float, threshold: float, config: CurationConfig | None = None) -> str:
@@ -62,6 +70,8 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
 
     The rule of an added measure needs the ``config`` that has it.
     """
+    if value == 0 and rule in _OF_NO_TIME:
+        return _OF_NO_TIME[rule]
     if rule in _WORDS:
         config = None  # looking up its measures takes most of the time, and a page has 300 000 reasons
     own = (row for each in declarations(config) for row in _words_of(each.limits, each.statistics, each.column("")))
@@ -76,12 +86,13 @@ def in_words(rule: str, value: float, threshold: float, config: CurationConfig |
 def _apart(value: float, threshold: float, unit: str) -> tuple[str, str]:
     """Both numbers with their unit, in as few decimals as possible.
 
-    There are enough decimals to show the limit to within 2 % and to tell the two numbers apart.
+    There are enough decimals to show the limit to within 2 %, and to tell the value from the limit and from 0.
     """
     scale, space = (100, " ") if unit == "%" else (1, "" if unit.startswith("°") or not unit else " ")
     value, threshold = value * scale, threshold * scale
     for decimals in range(16):
         shown, limit = f"{value:.{decimals}f}", f"{threshold:.{decimals}f}"
-        if shown != limit and abs(float(limit) - threshold) <= 0.02 * abs(threshold):
+        vanishes = float(shown) == 0 and abs(value) >= 0.005
+        if shown != limit and not vanishes and abs(float(limit) - threshold) <= 0.02 * abs(threshold):
             break
     return f"{shown}{space}{unit}", f"{limit}{space}{unit}"

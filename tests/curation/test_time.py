@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 from faceloom.building._display import yield_lines
 from faceloom.building._request import Request
 from faceloom.building._result import result_of
+from faceloom.curation._stretches import Stretch
 from faceloom.curation._time.account import account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import stretch_table
-from faceloom.curation._time.words import LABELS, amount, clock
+from faceloom.curation._time.words import LABELS, amount, clock, reason
 from faceloom.curation.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
@@ -178,6 +179,25 @@ def test_explain_lists_the_stretches_of_a_clip(built, run, monkeypatch):
     ]
     monkeypatch.setenv("COLUMNS", "200")
     assert "the head turns 61° to the side (maximum 45°)" in run("explain", built, clip_id)[1]
+
+
+def test_a_face_that_is_seen_too_briefly_is_not_called_no_face():
+    table = stretches(show(TALK, (0, 0, 3, "no_face"), (None, 3, 8, "no_face")))
+    assert spent(table) == {"face_lost": 3, "no_face": 5}
+    assert reason(table.to_pylist()[0], None).startswith("the person turns away, is hidden or leaves")
+
+
+@pytest.mark.parametrize(
+    ("length_s", "value", "told"),
+    [
+        (3.3, 3.217, "the shot lasts only 3.3 s, too short for a sample"),
+        (6.3, 2.5, "cuts or transitions follow each other; a sample needs a shot of 5.1 s"),
+        (0.083, 0.0, "cuts or transitions follow each other; a sample needs a shot of 5.1 s"),
+    ],
+)
+def test_only_a_single_shot_is_told_by_its_length(length_s, value, told):
+    stretch = Stretch(None, 10, 10 + length_s, "rejected", "shot_too_short", value, 5.083)
+    assert reason(vars(stretch), None) == told
 
 
 def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():

@@ -20,6 +20,7 @@ from faceloom.curation._time.sources import SOURCE
 from faceloom.curation._time.spans import Flags
 from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
 from faceloom.curation._time.words import label, reason
+from faceloom.curation.audit.page._lines import lines_of
 from faceloom.curation.audit.page._sources import WITHHELD, unreadable
 from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills
 from faceloom.curation.audit.page.packing import pack_json
@@ -252,7 +253,7 @@ def _packed(
     seconds: defaultdict[int, float] = defaultdict(float)
     clips: dict[str, int] = {}
     stretches = []
-    for at, (row, line) in enumerate(zip(rows, _lines(rows), strict=True)):
+    for at, (row, line) in enumerate(zip(rows, lines_of(rows), strict=True)):
         cause = causes[row["outcome"], row["rule"] or ""]
         seconds[cause] += row["seconds"]
         time_s, picture = source.frames.get(at, (None, None))
@@ -267,14 +268,3 @@ def _packed(
         )
     entry = [rows[0]["dataset"], rows[0]["source_key"], [[cause, round(each, 3)] for cause, each in seconds.items()]]
     return entry, {"clips": list(clips), "note": source.note, "stretches": stretches}
-
-
-def _lines(stretches: Sequence[Mapping[str, Any]]) -> Iterator[int]:
-    """The line that each stretch is drawn in: that of its lane, or the next free one where clips or windows overlap."""
-    ends_s: defaultdict[int, float] = defaultdict(float)
-    for stretch in stretches:
-        line = stretch["lane"] or 0
-        while ends_s[line] > stretch["t0_s"] + 0.05:  # clips are cut at times, and stretches at frames
-            line += 1
-        ends_s[line] = stretch["t1_s"]
-        yield line

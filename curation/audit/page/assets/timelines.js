@@ -28,7 +28,7 @@ class Timelines {
         h("div", {},
           h("div", { class: "finder", hidden: listed.length <= SOURCES_A_PAGE }, this.search, this.count, this.pages),
           this.list,
-          h("p", { class: "unit keys" }, "A line is a person, counted in reading order in each shot. Click a stretch, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
+          h("p", { class: "unit keys" }, "Each person in the picture has a line. Click a stretch, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
         this.viewer));
   }
 

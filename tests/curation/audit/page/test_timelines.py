@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.audit.page import _timelines
+from faceloom.curation.audit.page._lines import lines_of
 from faceloom.curation.audit.page._stills import fair_parts, moments
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.ledger import Decision
@@ -169,3 +170,13 @@ def test_few_frames_go_to_each_cause_before_any_gets_a_second_and_lanes_share_th
     assert moments(stretches, 2) == [None, 20, 30.5, 20, None]
     assert moments(stretches, 9) == [5, 20, 30.5, 20, None]
     assert fair_parts([100, 2, 30], 40) == [19, 2, 19]
+
+
+def test_a_timeline_has_only_as_many_lines_as_people_are_seen_at_once():
+    """A pan along 14 people, three at a time, and then a shot of two. Each person has two stretches."""
+    told = [(lane, lane + half, lane + half + 1.5, (lane,)) for lane in range(14) for half in (0, 1.5)]
+    told += [(lane, 16 + half, 17 + half, (20 + lane,)) for lane in (1, 0) for half in (0, 1)]
+    told.sort(key=lambda each: each[1])
+    rows = [dict(zip(("lane", "t0_s", "t1_s", "face"), each, strict=True), clip_id="clip") for each in told]
+    lines = {(face, line) for (*_, (face,)), line in zip(told, lines_of(rows), strict=True)}
+    assert lines == {*((lane, lane % 3) for lane in range(14)), (20, 0), (21, 1)}

@@ -1,0 +1,60 @@
+"""How many frames repeat in a video that is made of a source with few pictures per second.
+
+A slow source may also hide in a fast file, as a webcam's 15 pictures do in a recording with 30 frames.
+"""
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
+from faceloom.curation._vision.changes import Changes, levels
+from faceloom.landmarks.landmarker import Box
+
+_LIVELIEST = 0.05  # share of the cells
+_LEAST_CELLS = 3
+_LONGEST_S = 0.25
+"""A picture that is held for longer is a pause or a still, and says nothing about the rate."""
+_DIP = 0.25
+"""A repeat changes by at most this share of the new pictures on both sides. It is compressed again, so seldom by 0."""
+_LEAST_MOTION = 1.0  # levels; with less, repeats cannot be told from new pictures
+_LEAST_FRAMES = 6
+
+
+def repeated_share(changes: Changes, fps: float, part: Box | None = None) -> float:
+    """The share of frames that would repeat the previous one, if those of ``changes`` were shown at ``fps``.
+
+    Only a ``part`` of the picture (source px) is looked at, if one is given. It is judged where it moves, so a still has
+    no repeats.
+    """
+    times_s = changes.times_s
+    if times_s[-1] <= times_s[0]:
+        return 0.0
+    frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
+    cells = changes.change[1:] if part is None else changes.change[1:, *changes.cells(part)]
+    held = _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s)))
+    return max(0.0, 1 - frames_per_s * (1 - held) / fps)
+
+
+def _motion(cells: np.ndarray) -> np.ndarray:
+    """The change ``[N]``, in levels, of those ``cells[N, R, C]`` that change most over all frames."""
+    cells = cells.reshape(len(cells), -1)
+    count = max(_LEAST_CELLS, round(_LIVELIEST * cells.shape[1]))
+    liveliest = np.argsort(cells.sum(axis=0), kind="stable")[-count:]
+    return np.asarray(levels(cells[:, liveliest]).mean(axis=1))
+
+
+def _held_share(motion: np.ndarray, longest: int) -> float:
+    """The share of repeats among the frames with motion on both sides. Up to ``longest`` of them may follow each other.
+
+    Real motion fades in and out. Repeats begin and end at once.
+    """
+    padded = np.pad(motion, longest)
+    near = sliding_window_view(padded, longest).max(axis=1)
+    moving = np.minimum(near[: len(motion)], near[longest + 1 :]) >= _LEAST_MOTION
+    if moving.sum() < _LEAST_FRAMES:
+        return 0.0
+    held = np.zeros(len(motion), bool)
+    for length in range(1, min(longest, len(motion) - 2) + 1):
+        runs = sliding_window_view(motion, length + 2)
+        for start in np.flatnonzero(runs[:, 1:-1].max(axis=1) < _DIP * np.minimum(runs[:, 0], runs[:, -1])):
+            held[start + 1 : start + 1 + length] = True
+    return float(held[moving].mean())
