@@ -9,7 +9,12 @@ curate:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
   character:
     each: true                   # default false; every person gets a lane
+    rejoin: true                 # default false; and keeps it through a pan, a turn or a cover
     silhouettes: true            # default false
+  quality:
+    grading: true                # default false; a note says how much looks ungraded
+  motion:
+    own: true                    # default false; what the camera does, or the noise of a small face, is no motion
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4

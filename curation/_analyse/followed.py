@@ -13,6 +13,7 @@ from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.edits import EditConfig, find_edits
+from faceloom.curation._vision.grading import looks_ungraded
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.curation.config import CurationConfig
@@ -66,7 +67,9 @@ def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -
     def longest_s(spans: list[Span]) -> float:
         return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
 
+    views = track._views if config.quality.grading else None
     return {
+        **({} if views is None else {"ungraded": float(looks_ungraded(views, track.skin))}),
         "cuts": float(track.cuts),
         "dissolves": float(track.dissolves),
         "leaps": float(track.leaps),

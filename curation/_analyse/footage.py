@@ -166,7 +166,7 @@ class Footage:
 
     @property
     def _watches(self) -> bool:
-        return self._config.edits.find
+        return self._config.edits.find or self._config.quality.repeat_fps is not None
 
     def _watched(self) -> Iterator[np.ndarray]:
         return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)

@@ -11,6 +11,7 @@ from faceloom.curation._analyse.looks import Borders, Looks, least_area
 from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.bystanders import bystanders, without
 from faceloom.curation._vision.character import Cast, _linked, contested, find_cast
+from faceloom.curation._vision.rejoining import rejoined
 from faceloom.curation._vision.silhouettes import Silhouettes, lasting
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
@@ -42,7 +43,8 @@ def people_of(
         cast = find_cast(looks.times_s, looks.faces)
         own = {look: face for look, face in enumerate(cast.main) if face is not None}
         return [_person(own, cast.tracks, looks, borders, canonical, config, alone=True)] if own else []
-    tracks = _joined(_linked(looks.faces))
+    tracks = rejoined(looks.faces) if config.character.rejoin else _joined(_linked(looks.faces))
+    tracks.sort(key=lambda each: -sum(face.box.area * face.score for face in each.values()))
     if not tracks:
         return []
     people = [
@@ -91,7 +93,7 @@ def _person(
 
 
 def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
-    """``tracks``, with those joined that go on where another one was lost. The one with most area comes first."""
+    """``tracks``, with those joined that go on where another one was lost."""
     people: list[dict[int, Face]] = []
     for track in tracks:
         first = min(track)
@@ -100,7 +102,7 @@ def _joined(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
             max(before, key=max).update(track)
         else:
             people.append(dict(track))
-    return sorted(people, key=lambda each: -sum(face.box.area * face.score for face in each.values()))
+    return people
 
 
 def _same_place(before: Box, after: Box) -> bool:

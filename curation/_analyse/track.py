@@ -58,6 +58,8 @@ class Track:
     leap_marks: list[float]
     _face_change: np.ndarray | None = None
     """Like ``change``, around the face alone; infinite without one."""
+    _views: np.ndarray | None = None
+    """Those of the :class:`Sightings`."""
 
 
 @dataclass(frozen=True)
@@ -190,7 +192,11 @@ def sight(
 
 def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) -> Track:
     """``seen``, divided wherever a frame does not continue the one before."""
-    starts = seen.jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
+    jumped = seen.jumped.copy()
+    if config.character.rejoin:  # a face that was lost for long is found elsewhere without any cut
+        for start, stop in runs_of(~seen.record.found):
+            jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
+    starts = jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
     starts[seen.cuts] = True
     moved = movements(seen.record, seen.rigid, np.arange(seen.rigid.shape[1]))
     pictures = seen.change, seen.views, seen.cuts
@@ -211,6 +217,7 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         int(leapt.sum()),
         leap_marks(moved, *pictures, starts, config.continuity),
         seen.face_change,
+        seen.views,
     )
 
 

@@ -12,7 +12,8 @@ from faceloom.curation._framing.crop import CropWindow, choose_window_without, o
 from faceloom.curation._framing.export_crop import Subject, choose_frame, face_in
 from faceloom.curation._framing.neighbours import sample_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
-from faceloom.curation._vision.motion import MOTION_STATISTICS, statistics_of_motion
+from faceloom.curation._vision.motion import MOTION_STATISTICS, own_motion, statistics_of_motion
+from faceloom.curation._vision.repeats import repeated_share
 from faceloom.curation._vision.silhouettes import between
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
@@ -27,6 +28,7 @@ _GROUPS = {
     **dict.fromkeys(("other_in_crop", "silhouette_share", "face_height_px", "face_frame_share"), "_framing"),
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
     **dict.fromkeys(("frozen_share", "sharpness"), "_quality"),
+    "repeated_share": "_repeats",
     "occluded_share": "_occlusion",
     **dict.fromkeys(("upscale", "pad_share"), "_framing"),
 }
@@ -94,6 +96,14 @@ class Trial:
         }
 
     @cached_property
+    def _repeats(self) -> dict[str, float]:
+        changes, fps = self._clip.changes, self._config.quality.repeat_fps
+        if changes is None or fps is None:
+            return {}
+        first_s, last_s = self._clip.sampling.times_s[self._part][[0, -1]]
+        return {"repeated_share": repeated_share(changes.between(first_s, last_s), fps, self._subject.place.head)}
+
+    @cached_property
     def _identity(self) -> dict[str, float]:
         statistics = self._clip._per_frame.identity(self.window, self._shot)
         return {name: value for name, value in statistics.items() if not isnan(value)}
@@ -110,7 +120,10 @@ class Trial:
     def _motion(self) -> dict[str, float]:
         clip, part, (pose, lip_gaps_cm) = self._clip, self._part, self._head
         aspects, blendshapes = clip._per_frame.mouth_aspects[part], clip.track.record.blendshapes[part]
-        return statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        if not self._config.motion.own:
+            return moved
+        return own_motion(moved, pose, self._subject.face_px, clip.track.skin[part])
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:

@@ -87,7 +87,7 @@ def _recorded(rows: pa.Table) -> pa.Table:
     now["outcome"] = pc.fill_null(now["outcome"], "unused")
     now["rule"] = pc.if_else(pc.is_null(at), REMOVED, now["rule"])
     found |= {name: pc.if_else(was_kept, column, found[name]) for name, column in now.items()}
-    # Without ``character.rejoin``, a face that is seen too briefly is recorded as no face.
+    # The rule also rejects a face that is seen too briefly, but nobody would call that no face.
     is_seen = pc.and_kleene(pc.equal(found["rule"], "no_face"), pc.is_valid(found["face"]))
     found["rule"] = pc.if_else(pc.fill_null(is_seen, False), "face_lost", found["rule"])
     return _table(rows.select(["dataset", "source_key", "clip_id"]).take(pc.list_parent_indices(lists)), found)

@@ -20,6 +20,9 @@ class CharacterConfig(Section):
     ``window.tile``."""
     max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
     """With ``each`` or ``window.tile``: a shot with more characters at once is a crowd, and is not looked at further."""
+    rejoin: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """With ``each`` or ``window.tile``: whether somebody who is lost in a pan, a turn or behind something keeps their lane.
+    Finding them at another place is then no cut."""
     silhouettes: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """With ``each`` or ``window.tile``: whether crops also leave out people who show no face, where they can."""
     max_silhouette_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)

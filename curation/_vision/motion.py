@@ -26,6 +26,9 @@ class MotionConfig(Section):
     mode: Literal["any", "all"] = "any"
     """``any``: the head, the mouth or the expression must move. ``all``: the head must move, and also the mouth or the
     expression, as the paper literally says."""
+    own: bool = Field(False, exclude_if=lambda own: not own)
+    """Whether only the person's own motion counts: not that of the camera, and not what landmarks get wrong on a small or
+    dark face whose mouth is still."""
     min_head_range_deg: float = Field(8.0, gt=0)
     """Minimum motion of the head, in degrees: the largest of the ranges of yaw, pitch and roll."""
     min_mouth_aspect_range: float = Field(0.18, gt=0)
@@ -49,6 +52,13 @@ class MotionConfig(Section):
 
 
 _DEFAULTS = MotionConfig()
+_MOST_TILT = 3.0
+"""A head that tilts also turns or nods, by at least a third as much. Beyond that, it is the camera that tilts."""
+_CLEAR_PX, _CLEAR_LEVEL = 160.0, 80.0
+"""The landmarks of a smaller or darker face drift, the more the less there is to see: a guard who stands still, with a face
+of 75 px, seems to turn by up to 14°. The level is that of the skin's brightest channel."""
+_STILL_LIPS_CM = 0.4
+"""Twice the noise. If the lips move more, the person is not motionless, however small."""
 
 MOTION_STATISTICS = (
     "yaw_range_deg",
@@ -116,6 +126,35 @@ def statistics_of_motion(
     statistics["head_range_deg"] = max(statistics[f"{axis}_range_deg"] for axis in ("yaw", "pitch", "roll"))
     statistics["motion_score"] = motion_score(statistics)
     return statistics
+
+
+def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float, skin: np.ndarray) -> dict[str, float]:
+    """The motion ``statistics`` of ``pose[T, 4, 4]``, without what the camera and the errors of landmarks add.
+
+    The face is ``face_px`` high in the source, and its ``skin[T, P, 3]`` is RGB, NaN without a face.
+    """
+    turn = max(map(_range, head_pose_deg(_as_seen(pose)).T[:2]))
+    head = max(turn, min(statistics["roll_range_deg"], _MOST_TILT * turn))
+    error = 0.0
+    if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        light = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
+        error = max(0.0, _CLEAR_PX / max(1.0, face_px * min(1.0, light / _CLEAR_LEVEL)) - 1)
+    own = {
+        **statistics,
+        "head_range_deg": max(0.0, head - error * _DEFAULTS.min_head_range_deg),
+        "expression_activity": max(0.0, statistics["expression_activity"] - error * _DEFAULTS.min_expression_activity),
+    }
+    return own | {"motion_score": motion_score(own)}
+
+
+def _as_seen(pose: np.ndarray) -> np.ndarray:
+    """``pose[T, 4, 4]`` for a camera that always looks at the face. To a fixed one, a face seems to turn in a pan."""
+    back = -pose[:, :3, 3] / np.linalg.norm(pose[:, :3, 3], axis=1, keepdims=True)
+    right = np.cross([0.0, 1.0, 0.0], back)
+    right /= np.linalg.norm(right, axis=1, keepdims=True)
+    seen = pose.astype(np.float64)
+    seen[:, :3, :3] = np.stack([right, np.cross(back, right), back], axis=1) @ pose[:, :3, :3]
+    return seen
 
 
 def pose_ratio(pose: np.ndarray) -> np.ndarray:

@@ -22,6 +22,11 @@ class QualityConfig(Section):
     min_sharpness: float = Field(30.0, ge=0)
     """Minimum sharpness of the face: median variance of its Laplacian, scaled to 112 px. Talking heads have 120 to 500, even
     at crf 35 or at half their size. A blur of 1/50 of the face leaves 10 to 40."""
+    grading: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """Whether the ledger says which footage looks ungraded. That rejects nothing."""
+    repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)
+    """The frame rate at which ``video.max_repeated_share`` judges each window, counting also the frames that the source
+    itself repeats. A build sets it to the rate of its export."""
 
 
 THUMBNAIL_WIDTH = 256

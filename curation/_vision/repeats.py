@@ -17,6 +17,10 @@ _DIP = 0.25
 """A repeat changes by at most this share of the new pictures on both sides. It is compressed again, so seldom by 0."""
 _LEAST_MOTION = 1.0  # levels; with less, repeats cannot be told from new pictures
 _LEAST_FRAMES = 6
+_LONGEST_CYCLE, _REGULAR = 12, 0.7
+"""A conversion repeats the same frames of each cycle, as 7 of every 12 from 10 to 24 per second. So many must be found."""
+_CHANCE = 0.1
+"""The share of frames that may look like repeats in quick, jerky motion."""
 
 
 def repeated_share(changes: Changes, fps: float, part: Box | None = None) -> float:
@@ -57,4 +61,14 @@ def _held_share(motion: np.ndarray, longest: int) -> float:
         runs = sliding_window_view(motion, length + 2)
         for start in np.flatnonzero(runs[:, 1:-1].max(axis=1) < _DIP * np.minimum(runs[:, 0], runs[:, -1])):
             held[start + 1 : start + 1 + length] = True
-    return float(held[moving].mean())
+    return max(0.0, float(held[moving].mean()) - _CHANCE, _regular_share(np.flatnonzero(moving), held[moving]))
+
+
+def _regular_share(frames: np.ndarray, held: np.ndarray) -> float:
+    """The largest share of a cycle at which those ``frames`` are mostly ``held``."""
+    shares = [0.0]
+    for cycle in range(2, _LONGEST_CYCLE + 1):
+        seen, found = (np.bincount(frames % cycle, weights, cycle) for weights in (None, held))
+        if seen.min() >= _LEAST_FRAMES:
+            shares.append(float(np.mean(found >= _REGULAR * seen)))
+    return max(shares)

@@ -1,6 +1,6 @@
 """Applies the rules of a trainer's loader to a folder that anybody made, before the training.
 
-Videos are measured by their headers and the times of their packets. Only decord decodes them all, if that is asked for.
+Videos are measured by their headers and the times of their packets. They are decoded only if that is asked for.
 """
 
 import filecmp
@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation.exports._listening import listen
+from faceloom.curation.exports._repeats import repeat_fault
 from faceloom.curation.exports._tracks import track_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
@@ -36,10 +37,13 @@ _SPEED = "learns the wrong speed of motion"
 _skim = lru_cache(maxsize=256)(skim)  # many rows may share a video, such as a black one
 
 
-def check(given: Path, target: Target, frames: int | None, *, decord: bool = False) -> Iterator[Row]:
+def check(
+    given: Path, target: Target, frames: int | None, *, decord: bool = False, repeats: bool = False
+) -> Iterator[Row]:
     """The rows of a folder or list, each with all its faults; its cells are dropped.
 
-    With ``decord``, every video is also decoded with that package, in another process.
+    With ``decord``, every video is also decoded with that package, in another process. With ``repeats``, the frames
+    that are trained on are searched for those that repeat.
     Raises the errors of :func:`listings` and :class:`DecordTrial`, also while it is iterated over.
     """
     _skim.cache_clear()  # files may have changed since the last check
@@ -51,6 +55,8 @@ def check(given: Path, target: Target, frames: int | None, *, decord: bool = Fal
                 faults = () if row.cells is None else (*_faults(row.cells, listing), *_of_shape(row, listing, shapes))
                 if trial and row.cells:
                     faults += tuple(_of_decord(row.cells, listing, trial))
+                if repeats and row.cells:
+                    faults += tuple(_of_repeats(row.cells, listing))
                 yield Row(_name(row, listing), None, (*row.faults, *faults))
     except OSError as error:
         raise UserError(f"{error.filename or given} cannot be read ({error.strerror}); fix its permissions") from None
@@ -79,6 +85,19 @@ def _of_decord(cells: Mapping[str, Any], listing: Listing, trial: DecordTrial) -
             except (VideoError, UserError, ValueError):
                 continue  # which is a fault of its own
             if fault := trial.fault(str(video.path.absolute()), video.frames):
+                yield replace(fault, what=f"{column}: {fault.what}")
+
+
+def _of_repeats(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+    for column, part in listing.target.columns.items():
+        if part == "video" and isinstance(cells.get(column), str):
+            try:
+                video = _Video(column, listing.root / cells[column])
+            except (VideoError, UserError, ValueError):
+                continue  # which is a fault of its own
+            # So is a rate below the trainer's.
+            fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
+            if fault := repeat_fault(video.path, _needed(video, listing), fps):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 

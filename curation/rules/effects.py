@@ -85,6 +85,12 @@ EFFECTS: tuple[Effect, ...] = (
         "sets where and how a run is carried out; affects no decision",
     ),
     Effect(
+        ("motion.own",),  # before its section, whose other settings are thresholds
+        "measurement",
+        "decides whether the motion of the camera and the errors of a small face count",
+        stale=frozenset({"head_range_deg", "expression_activity", "motion_score"}),
+    ),
+    Effect(
         (
             "video.max_repeated_share",
             "character.max_people",
@@ -160,6 +166,14 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "decides which frames count as repeats",
         stale=frozenset({STATISTICS["frozen_share"].name}),
+    ),
+    Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
+    Effect(("character.rejoin",), "measurement", "decides which faces are one person", _measured_from("census")),
+    Effect(
+        ("quality.repeat_fps",),
+        "measurement",
+        "decides at which rate repeated frames are counted",
+        stale=frozenset({STATISTICS["repeated_share"].name}),
     ),
     Effect(
         ("character.max_gap",),

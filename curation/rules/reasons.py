@@ -23,7 +23,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "too_short": ("lasts {}", "s"),
     "too_few_frames": ("the source is too slow: {} of the frames are repeats", "%"),
     "crowd": ("shows {} people at once", ""),
-    "no_face": ("shows a face for {}", "s"),
+    "no_face": ("the face is gone after {}", "s"),
     "second_face": ("shows a second face in {} of the frames", "%"),
     "inset": ("the face is in an inset picture, with {} of its faintest edge visible", "%"),
     "face_too_small": ("the face is {} high", "px"),

@@ -35,7 +35,12 @@ _TABLE = (
     Statistic("source_fps", "1/s", "probe", "median frame rate of the source"),
     Statistic("duration_s", "s", "probe", "time from the clip's first to its last frame"),
     Statistic("analysis_fps", "1/s", "probe", "frame rate at which the clip is analysed"),
-    Statistic("repeated_share", "share", "probe", "share of sampled frames that repeat the previous one"),
+    Statistic(
+        "repeated_share",
+        "share",
+        "probe",
+        "share of sampled frames that repeat the previous one; with quality.repeat_fps, of a window's frames at that rate",
+    ),
     Statistic("bars_share", "share", "census", "share of the frame that constant bars at its edges fill"),
     Statistic("inset", "0..1", "census", "visible part of the faintest edge of an inset picture around the face"),
     Statistic(
@@ -89,6 +94,7 @@ _TABLE = (
         "track",
         "longest time for which the main face was followed within one shot, without a second character",
     ),
+    Statistic("ungraded", "0/1", "track", "the picture has neither black nor white, and the skin is pale"),
     Statistic("windows", "windows", "track", "number of candidate windows"),
     Statistic(
         "outside_share", "share", "window", "share of frames with more than 15 % of the face's box outside the picture"

@@ -106,6 +106,7 @@ class Recipe:
         }
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
         tree["window"] |= {"frames": analysed, "min_frames": analysed}
+        tree["quality"]["repeat_fps"] = target.fps
         if target.hears:
             tree["sound"] = {"required": True, "own_turns": True, **audio_limits(given.sound)}
             if not self.other_voices:  # what the export would leave out is not worth encoding

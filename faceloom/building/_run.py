@@ -22,6 +22,7 @@ from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._reuse import EarlierBuild
 from faceloom.building._transcripts import LateTranscripts
+from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
@@ -142,6 +143,8 @@ class Build:
             result = result_of(request, exported)
             with self._console.status("trying other settings"):
                 advice = [] if self._console.quiet else list(advice_lines(request, self._config, result))
+            with self._console.status("looking at the samples"):
+                looks = [] if self._console.quiet else self._notes_on_looks()
             following = next_command(result, request.target, self._config)
             marked = samples_with_other_voice(request.dataset) if request.target is None else None
         voices = (
@@ -149,7 +152,7 @@ class Build:
         )
         if beyond_limit:
             following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
-        self._say(["", *yield_lines(result, self._config), *voices, *of_export, *advice, f"next: {following}"])
+        self._say(["", *yield_lines(result, self._config), *looks, *voices, *of_export, *advice, f"next: {following}"])
         return result
 
     @contextmanager
@@ -274,6 +277,11 @@ class Build:
         from faceloom.building._takedown import Beside
 
         return Checksums.of(self._request.dataset, self._earlier.dataset, Beside.of(self._earlier.dataset).export)
+
+    def _notes_on_looks(self) -> list[str]:
+        from faceloom.building._drawn import drawn_lines
+
+        return [*ungraded_lines(self._request.dataset), *drawn_lines(self._request.dataset, self._config)]
 
     def _export_notes(self) -> list[str]:
         """A note if an earlier run has made an export, which this one leaves behind."""

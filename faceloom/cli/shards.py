@@ -217,7 +217,7 @@ def shards_export(
     as_json: Annotated[bool, typer.Option("--json", help="With --check: print JSON instead of text.")] = False,
     address: RayAddress = None,
     headers_only: Annotated[
-        bool, typer.Option("--headers-only", help="With --check: do not decode videos with decord. Much faster.")
+        bool, typer.Option("--headers-only", help="With --check: decode no video, and so miss repeated frames and what decord cannot read. Much faster.")
     ] = False,
     where: _Where = None,
     size: Size = None,
@@ -299,7 +299,8 @@ def _check(given: Path, trainer: str, frames: int | None, fps: int | None, as_js
     frames, fps = frames or exported[0], fps or exported[1]
     target = target_of(trainer, fps)
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
-    faulty, valid = tell_faults(check(given, target, frames, decord=decord), typer.echo, as_json=as_json)
+    rows = check(given, target, frames, decord=decord, repeats=not headers_only)
+    faulty, valid = tell_faults(rows, typer.echo, as_json=as_json)
     if faulty:
         raise CheckFailed(f"{given}: {faulty} invalid, {valid} valid")
     if not as_json:

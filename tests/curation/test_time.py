@@ -158,7 +158,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
     assert list(yield_lines(result, CurationConfig()))[:-1] == [
         "in:   120.0 s in 3 videos",
         f"out:  50.0 s (42 %) in 3 samples, 70.0 s with each person counted: {built}",
-        "rest: 30.0 s  no face (no_face) in 1 video, such as [b]title.mp4: shows a face for 61 s (minimum 45 s)",
+        "rest: 30.0 s  no face (no_face) in 1 video, such as [b]title.mp4: the face is gone after 61 s (minimum 45 s)",
         "      24.0 s  head turned to the side (yaw) in 1 video, such as talk.mp4 at 0:20.0: the head turns 61° to the "
         "side (maximum 45°)",
         "      10.0 s  still picture (frozen) in 1 video, such as talk.mp4 at 0:40.0: the picture does not change in "

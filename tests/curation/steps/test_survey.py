@@ -195,3 +195,47 @@ def test_a_piece_that_fits_into_the_memory_for_frames_is_decoded_once_and_gives_
     ((_, often),) = decide(path, "run.face.kept_mib=0")
     assert len(passes) > 3
     assert once == often
+
+
+NO_CUTS = "shots.min_content=255", "shots.min_blend_change=255", "shots.min_light_ratio=0"
+
+
+def test_somebody_who_is_hidden_and_comes_back_elsewhere_has_one_lane_and_is_no_cut(decide, man, tmp_path):
+    first, later = (
+        np.pad(talking(man, length), ((0, 0), (0, 0), sides, (0, 0)), mode="edge")
+        for length, sides in ((4.25, (0, 76)), (2, (76, 0)))
+    )
+    hidden = first[:18].copy()
+    hidden[:, 10:130, 30:150] = 90
+    path = write(tmp_path, np.concatenate([first, hidden, later]))
+    stretches = decide(path, *NO_CUTS, "character.rejoin=true")[0][0].stretches
+    assert [(each.lane, each.rule) for each in stretches] == [(0, None), (0, "leftover"), (0, "face_lost")]
+
+
+def test_frames_repeat_at_the_rate_of_the_export(decide, man, tmp_path):
+    path = write(tmp_path, talking(man, 4.25))
+    (fine, draft), (slow, _) = (decide(path, f"quality.repeat_fps={fps}")[0] for fps in (16, 24))
+    assert (draft is not None, fine.statistics["repeated_share"]) == (True, pytest.approx(0.25, abs=0.01))
+    assert (slow.outcome.rule, slow.outcome.value) == ("too_few_frames", pytest.approx(0.5, abs=0.01))
+
+
+def in_s_log3(frames):
+    """By Sony's formula, with white paper as the brightest."""
+    light = 0.9 * (frames / 255) ** 2.2
+    code = np.where(light >= 0.01125, 420 + 261.5 * np.log10((light + 0.01) / 0.19), 95 + light * 76.21 / 0.01125)
+    return code / 1023 * 255
+
+
+@pytest.mark.parametrize(
+    ("look", "ungraded"),
+    [
+        (in_s_log3, 1),
+        (lambda frames: frames, 0),
+        (lambda frames: 0.5 * frames, 0),
+        (lambda frames: 20 + 0.6 * frames.mean(axis=3, keepdims=True).repeat(3, axis=3), 0),
+    ],
+    ids=["log", "graded", "dark", "black and white"],
+)
+def test_only_log_footage_looks_ungraded(decide, man, tmp_path, look, ungraded):
+    decision = decide(write(tmp_path, look(talking(man, 3)).astype(np.uint8)), "quality.grading=true")[0][0]
+    assert decision.statistics["ungraded"] == ungraded

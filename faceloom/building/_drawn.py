@@ -1,0 +1,58 @@
+"""Says how many samples of a build look drawn, from the SigLIP tokens that they have anyway."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+
+from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure.words import Words
+from faceloom.host._plural import counted
+from faceloom.runtime.failures import message_of
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.weights import hub
+
+_MOST_SAMPLES, _MOST_PARTS = 100, 20
+_DRAWN = 0.25
+"""The score above which a face counts as drawn; see bench.drawn."""
+
+
+def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
+    """A note, if some samples of the complete ``dataset`` look drawn. Of a large one, only some are looked at.
+
+    Nothing is downloaded for this, so SigLIP's text tower must be on this machine.
+    """
+    if config.face.encoder != "siglip" or config.measures.get("words", {}).get("max_drawn") is not None:
+        return
+    model = config.face.siglip_model
+    if not ((hub.is_id(model) and hub.cached(model)) or Path(model)).joinpath("tokenizer.json").is_file():
+        return
+    try:
+        record = DatasetRecord.load_complete(dataset)
+        if not (samples := _spread(dataset, record)):
+            return
+        words = Words(model=model)
+        words = words.using(words.load("cpu"))
+        drawn = [each.clip_id for each in samples if words(StoredWindow(dataset, each))["drawn"] > _DRAWN]
+    except Exception as error:  # the build is finished, and must say so
+        yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
+        return
+    if drawn:
+        tried = "" if len(samples) == sum(shard.samples for shard in record.shards) else " that were looked at"
+        yield (
+            f"note: in {len(drawn)} of {counted(len(samples), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
+            f"or rendered; to leave these out, build with --measure words --set measures.words.max_drawn={_DRAWN}"
+        )
+
+
+def _spread(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
+    """Samples from all over the dataset."""
+    parts = [shard.part for shard in record.shards if shard.samples]
+    chosen = [parts[at] for at in _evenly(len(parts), _MOST_PARTS)]
+    samples = [sample for _, of_part in stored_samples(dataset, record, chosen) for sample in of_part]
+    return [samples[at] for at in _evenly(len(samples), _MOST_SAMPLES)]
+
+
+def _evenly(count: int, most: int) -> list[int]:
+    return [int(at) for at in np.linspace(0, count, min(count, most), endpoint=False)]

@@ -1,0 +1,68 @@
+"""What a build says about samples that look ungraded or drawn."""
+
+from dataclasses import replace
+
+import numpy as np
+import torch
+from tokenizers import Tokenizer, models, pre_tokenizers
+from transformers import SiglipConfig, SiglipModel
+
+from faceloom.building._drawn import drawn_lines
+from faceloom.building._ungraded import ungraded_lines
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure.words import _DRAWN
+from faceloom.curation.preflight import tokens_fingerprint
+from faceloom.curation.rules.outcome import Kept, Rejected
+from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
+from tests.curation.datasets import blank_sample, write_dataset
+from tests.curation.ledgers import write_whole_dataset
+
+CLIPS = [Clip("set", f"{number}.mp4", f"/{number}.mp4") for number in range(8)]
+
+
+def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):
+    rows = [Decision(clip, Kept(), {"ungraded": at // 2}) for at, clip in enumerate(CLIPS[:3])]
+    rejected = replace(rows[2], clip=CLIPS[3], outcome=Rejected("yaw", 50, 45))
+    write_whole_dataset(tmp_path / "some", [[rejected], rows])
+    write_whole_dataset(tmp_path / "none", [[rejected], rows[:2]])
+    (told,) = ungraded_lines(tmp_path / "some")
+    assert told.startswith("note: in 1 of 3 samples, such as those of 2.mp4, the picture looks ungraded")
+    assert not list(ungraded_lines(tmp_path / "none"))
+
+
+def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path):
+    """With a random SigLIP of one layer, against its own head and text tower."""
+    texts = [*_DRAWN.text, *_DRAWN.against]
+    words = ["</s>", *sorted({word for text in texts for word in text.split()})]
+    torch.manual_seed(0)
+    thin = {"intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 2}
+    text = {"vocab_size": len(words), "max_position_embeddings": 12, "hidden_size": 16, "projection_size": FACE_DIM}
+    vision = {"image_size": 378, "patch_size": 14, "hidden_size": FACE_DIM}
+    model = SiglipModel(SiglipConfig(text_config=text | thin, vision_config=vision | thin)).eval()
+    model.logit_scale.data.fill_(12.0)  # so that the nearest caption decides
+    model.save_pretrained(tmp_path / "siglip")
+    tokenizer = Tokenizer(models.WordLevel({word: at for at, word in enumerate(words)}, "</s>"))
+    tokenizer.pre_tokenizer = pre_tokenizers.Whitespace()
+    tokenizer.save(str(tmp_path / "siglip/tokenizer.json"))
+
+    tokens = np.random.default_rng(0).normal(size=(len(CLIPS), 1, FACE_DIM)).astype(np.float16)
+    ids = torch.tensor([([words.index(word) for word in text.split()] + [0] * 12)[:12] for text in texts])
+    with torch.no_grad():
+        captions = torch.nn.functional.normalize(model.text_model(ids).pooler_output)
+        nearest = (model.vision_model.head(torch.from_numpy(tokens).float()) @ captions.T).argmax(dim=1)
+    drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(_DRAWN.text)]
+    assert 0 < len(drawn) < len(CLIPS)
+
+    config = CurationConfig(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
+    samples = {
+        clip: blank_sample(clip) | {"face_tokens.npy": own.repeat(FACE_TOKENS, axis=0)}
+        for clip, own in zip(CLIPS, tokens, strict=True)
+    }
+    record = write_dataset(tmp_path / "set", [[Decision(clip, Kept()) for clip in CLIPS]], samples)
+    record.model_copy(update={"fingerprints": tokens_fingerprint(config.face)}).save(tmp_path / "set")
+    (told,) = drawn_lines(tmp_path / "set", config)
+    assert told.startswith(f"note: in {len(drawn)} of 8 samples, such as {drawn[0]}, the face looks drawn")
+    (tmp_path / "siglip/tokenizer.json").unlink()
+    assert not list(drawn_lines(tmp_path / "set", config))
