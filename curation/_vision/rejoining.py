@@ -14,6 +14,7 @@ _ALIKE = 1.43
 _PER_FACE = 2.0
 """How far the camera may pan between two census frames, for each face that this puts in its place. Neighbours sit further
 apart than that, so one who looks up while the other turns away is no pan."""
+_RECENT_LOOKS = 2  # somebody who was missed so often may still explain a face without a pan
 _PER_LOOK, _MOST_LOOKS = 0.1, 5
 """Somebody who was just seen is preferred: each census frame without them counts like this distance."""
 
@@ -25,7 +26,7 @@ def rejoined(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
     for look, present in enumerate(faces):
         seen = np.array([[*face.box.centre, face.box.height] for face in present]).reshape(-1, 3)
         missed = np.array([look - 1 - next(reversed(person)) for person in people], int)
-        pan, agreeing = _pan(places[missed == 0], seen)
+        pan, agreeing = _pan(places[missed <= _RECENT_LOOKS], seen)
         # A single face may have moved by itself.
         places[(missed == 0) | (agreeing > 1), :2] += pan
         distances, alike = _compared(places, seen)
@@ -44,8 +45,8 @@ def _pan(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, int]:
     """The shift ``[2]`` in px that best explains the faces ``after[M, 3]`` by those ``before[K, 3]``, and how many it does."""
 
     def agreeing(shift: np.ndarray) -> int:
-        distances, alike = _compared(before + np.append(shift, 0), after)
-        return int((alike & (distances <= _SAME_PLACE)).any(axis=1).sum())
+        distances, _ = _compared(before + np.append(shift, 0), after)
+        return int((distances <= _SAME_PLACE).any(axis=0).sum())
 
     shifts = [np.zeros(2), *(after[None, :, :2] - before[:, None, :2]).reshape(-1, 2)]
     per_face_px = _PER_FACE * float(np.median(before[:, 2])) if len(before) else 1.0

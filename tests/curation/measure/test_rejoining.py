@@ -11,8 +11,8 @@ SCENES = {
     "a pan by most of the way to the next person": {
         "ann": [300, 300, 110, None, None],
         "bob": [600, 600, 410, 220, 220],
-        "cat": [900, 900, 710, 520, 520],
-        "dan": [None, None, 1010, 820, 820],
+        "cat": [1000, 1000, 810, 620, 620],
+        "dan": [None, None, 1080, 890, 890],
     },
     "a turn away during a pan": {
         "ann": [300, None, None, None, 660],
@@ -20,6 +20,7 @@ SCENES = {
         "cat": [0, 120, 240, 360, 360],
     },
     "a cover while the head moves": {"ann": [300, 300, None, None, None, 440], "bob": [700] * 6},
+    "one comes back as the other turns away": {"ann": [800, None, 790], "bob": [970, 970, None]},
     "a lean and back": {"ann": [300, 370, 300, 300, 370, 370]},
     "one looks up as the other turns away": {"ann": [300, 300, None, None], "bob": [None, None, 560, 560]},
     "the same in a row of three": {"ann": [300, None], "bob": [560, 560], "cat": [None, 820]},

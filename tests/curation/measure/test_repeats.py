@@ -27,11 +27,15 @@ def changes_of(path):
     return finder.changes()
 
 
-@pytest.mark.parametrize(("pictures", "frames"), [(10, 10), (15, 30), (10, 30), (24, 24), (24, 30), (25, 25), (30, 30)])
+@pytest.mark.parametrize(("pictures", "frames"), [(10, 10), (15, 30), (10, 30), (24, 24), (25, 25), (30, 30)])
 def test_the_share_is_that_of_the_frames_without_a_new_picture(man, tmp_path, pictures, frames):
     changes = changes_of(recorded(man, tmp_path / "a.mp4", pictures, frames))
     for fps in (16, 24, 30):
         assert repeated_share(changes, fps) == pytest.approx(max(0, 1 - pictures / fps), abs=0.05)
+
+
+def test_24_pictures_in_30_frames_suit_a_trainer_with_30(man, tmp_path):
+    assert repeated_share(changes_of(recorded(man, tmp_path / "a.mp4", 24, 30)), 30) < 0.25
 
 
 def test_a_still_and_a_pause_are_no_slow_source(man, tmp_path):

@@ -203,7 +203,7 @@ NO_CUTS = "shots.min_content=255", "shots.min_blend_change=255", "shots.min_ligh
 def test_somebody_who_is_hidden_and_comes_back_elsewhere_has_one_lane_and_is_no_cut(decide, man, tmp_path):
     first, later = (
         np.pad(talking(man, length), ((0, 0), (0, 0), sides, (0, 0)), mode="edge")
-        for length, sides in ((4.25, (0, 76)), (2, (76, 0)))
+        for length, sides in ((4.25, (0, 60)), (2, (60, 0)))
     )
     hidden = first[:18].copy()
     hidden[:, 10:130, 30:150] = 90
