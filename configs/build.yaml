@@ -11,6 +11,11 @@ curate:
     each: true                   # default false; every person gets a lane
     rejoin: true                 # default false; and keeps it through a pan, a turn or a cover
     silhouettes: true            # default false
+    max_passer_share: 0.02       # default none
+  overlays:
+    find: true                   # default false; crops leave out captions, logos, slides and filler
+  export:
+    framing: auto                # default wide
   quality:
     grading: true                # default false; a note says how much looks ungraded
   motion:

@@ -14,8 +14,11 @@ from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.edits import EditConfig, find_edits
 from faceloom.curation._vision.grading import looks_ungraded
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.passers import find_passers
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
 
@@ -25,7 +28,7 @@ class FollowedClip:
     """A clip whose main face was followed, with everything that its windows are chosen by, over its T sampled frames.
 
     ``clear[T]`` is False near a second character who is cut out. If the ``neighbours`` are known, crops leave them out,
-    and the ``silhouettes`` where they can. ``changes`` are those of every source frame of the clip's part.
+    and the ``silhouettes`` and ``overlays`` where they can. ``changes`` are those of every source frame of the clip's part.
     """
 
     clip_id: str
@@ -37,10 +40,20 @@ class FollowedClip:
     neighbours: Sequence[Neighbour] | None = None
     silhouettes: Silhouettes | None = None
     changes: Changes | None = None
+    overlays: Overlays | None = None
+
+    @cached_property
+    def _shapes(self) -> dict[Span, tuple[int, int]]:
+        """The size of each shot's crops, once it is chosen."""
+        return {}
 
     @cached_property
     def _per_frame(self) -> PerFrame:
         return PerFrame(self.track, self.canonical, self.census.content)
+
+    @cached_property
+    def _passers(self) -> list[TimedBox]:
+        return [] if self.changes is None else find_passers(self.changes, self.sampling.times_s, self._per_frame.boxes)
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""

@@ -12,6 +12,8 @@ from faceloom.curation._analyse.store import Row, Table
 from faceloom.curation._analyse.track import Sightings
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
 from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
@@ -168,6 +170,23 @@ PANELS: Table[tuple[Region, float]] = Table(
     {"panel": _INTS, "inset": pa.float64()},
     lambda found: {"panel": np.array(found[0]), "inset": found[1]},
     lambda row: (tuple(row["panel"].tolist()), row["inset"]),
+)
+
+
+def _encode_overlays(overlays: Overlays) -> Row:
+    return {
+        name: np.array([(*astuple(each.box), each.t0_s, each.t1_s) for each in found], np.float64)
+        for name, found in overlays._asdict().items()
+    }
+
+
+def _decode_overlays(row: Row) -> Overlays:
+    kinds = (row[name].reshape(-1, 6).tolist() for name in Overlays._fields)
+    return Overlays(*([TimedBox(Box(*each[:4]), *each[4:]) for each in found] for found in kinds))
+
+
+OVERLAYS: Table[Overlays] = Table(
+    "overlays", 1, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
 )
 
 
