@@ -86,7 +86,9 @@ class Trial:
         if changes is None or fps is None:
             return {}
         first_s, last_s = self._clip.sampling.times_s[self._part][[0, -1]]
-        return {"repeated_share": repeated_share(changes.between(first_s, last_s), fps, self._subject.place.head)}
+        return {
+            "repeated_share": repeated_share(changes.between(first_s, last_s), fps, self._framed.subject.place.head)
+        }
 
     @cached_property
     def _identity(self) -> dict[str, float]:
@@ -108,7 +110,7 @@ class Trial:
         moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
         if not self._config.motion.own:
             return moved
-        return own_motion(moved, pose, self._subject.face_px, clip.track.skin[part])
+        return own_motion(moved, pose, self._framed.subject.face_px, clip.track.skin[part])
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:

@@ -42,16 +42,16 @@ def rejoined(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
 
 
 def _pan(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, int]:
-    """The shift ``[2]`` in px that best explains the faces ``after[M, 3]`` by those ``before[K, 3]``, and how many it does."""
+    """The shift ``[2]`` in px that best explains the faces ``after[M, 3]`` by ``before[K, 3]``, and how many it does."""
 
-    def agreeing(shift: np.ndarray) -> int:
-        distances, _ = _compared(before + np.append(shift, 0), after)
-        return int((distances <= _SAME_PLACE).any(axis=0).sum())
+    def misses(shift: np.ndarray) -> np.ndarray:
+        """How far each face is from the nearest expected one, up to the reach."""
+        return np.asarray(_compared(before + np.append(shift, 0), after)[0].min(axis=0, initial=_REACH))
 
     shifts = [np.zeros(2), *(after[None, :, :2] - before[:, None, :2]).reshape(-1, 2)]
     per_face_px = _PER_FACE * float(np.median(before[:, 2])) if len(before) else 1.0
-    best = max(shifts, key=lambda shift: agreeing(shift) - float(np.hypot(*shift)) / per_face_px)
-    return best, agreeing(best)
+    best = min(shifts, key=lambda shift: float(misses(shift).sum() + np.hypot(*shift) / per_face_px))
+    return best, int(np.sum(misses(best) <= _SAME_PLACE))
 
 
 def _compared(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, np.ndarray]:

@@ -217,7 +217,11 @@ def shards_export(
     as_json: Annotated[bool, typer.Option("--json", help="With --check: print JSON instead of text.")] = False,
     address: RayAddress = None,
     headers_only: Annotated[
-        bool, typer.Option("--headers-only", help="With --check: decode no video, and so miss repeated frames and what decord cannot read. Much faster.")
+        bool,
+        typer.Option(
+            "--headers-only",
+            help="With --check: decode no video, and so miss repeated frames and what decord cannot read. Much faster.",
+        ),
     ] = False,
     where: _Where = None,
     size: Size = None,

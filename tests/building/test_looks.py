@@ -56,7 +56,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path):
     assert 0 < len(drawn) < len(CLIPS)
 
     config = CurationConfig(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
-    unread = dict.fromkeys(("face.jpg", "reference.jpg", "video.mp4"), b"no picture")
+    unread = dict.fromkeys(("face.jpg", "reference.jpg"), b"\xff\xd8\xff\xe0") | {"video.mp4": b"\0\0\0\x08ftyp"}
     samples = {
         clip: blank_sample(clip) | unread | {"face_tokens.npy": own.repeat(FACE_TOKENS, axis=0)}
         for clip, own in zip(CLIPS, tokens, strict=True)

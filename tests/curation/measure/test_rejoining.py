@@ -32,7 +32,11 @@ SCENES = {
 @pytest.mark.parametrize("scene", SCENES.values(), ids=SCENES)
 def test_each_person_has_one_track(scene):
     faces = [
-        [SimpleNamespace(box=Box(x, 200, x + 80, 300), name=name) for name, x in zip(scene, look, strict=True) if x is not None]
+        [
+            SimpleNamespace(box=Box(x, 200, x + 80, 300), name=name)
+            for name, x in zip(scene, look, strict=True)
+            if x is not None
+        ]
         for look in zip(*scene.values(), strict=True)
     ]
     found = sorted(sorted({face.name for face in person.values()}) for person in rejoined(faces))
