@@ -29,6 +29,7 @@ _GROUPS = {
     **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
 """For each statistic that a window may have, the property of :class:`Trial` that computes it."""
+_RATE_AROUND_S = 3.0
 
 
 class Trial:
@@ -85,10 +86,11 @@ class Trial:
         changes, fps = self._clip.changes, self._config.quality.repeat_fps
         if changes is None or fps is None:
             return {}
-        first_s, last_s = self._clip.sampling.times_s[self._part][[0, -1]]
-        return {
-            "repeated_share": repeated_share(changes.between(first_s, last_s), fps, self._framed.subject.place.head)
-        }
+        times_s, head = self._clip.sampling.times_s, self._framed.subject.place.head
+        # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
+        first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
+        last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
+        return {"repeated_share": repeated_share(changes.between(first_s, last_s), fps, head)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:

@@ -36,7 +36,7 @@ def rejoined(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
         for person, at in np.argwhere(near)[np.argsort(costs[near], kind="stable")].tolist():
             if new[at] and look not in people[person]:
                 people[person][look], places[person], new[at] = present[at], seen[at], False
-        people += [{look: present[at]} for at in np.flatnonzero(new)]
+        people += [{look: present[at]} for at in np.flatnonzero(new).tolist()]
         places = np.concatenate([places, seen[new]])
     return people
 

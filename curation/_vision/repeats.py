@@ -18,7 +18,8 @@ _DIP = 0.25
 _LEAST_MOTION = 1.0  # levels; with less, repeats cannot be told from new pictures
 _LEAST_FRAMES = 6
 _LONGEST_CYCLE, _REGULAR = 12, 0.7
-"""A conversion repeats the same frames of each cycle, as 7 of every 12 from 10 to 24 per second. So many must be found."""
+"""A conversion repeats the same frames of each cycle, as 7 of every 12 from 10 to 24 per second. So many must be found;
+two thirds would fit any cycle at 10 pictures in 30 frames."""
 _CHANCE = 0.1
 """The share of frames that may look like repeats in quick, jerky motion."""
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
+from faceloom.curation._features.face_tokens import _without_report
 from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.words import Words
@@ -32,8 +33,7 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
         record = DatasetRecord.load_complete(dataset)
         if not (samples := _spread(dataset, record)):
             return
-        words = Words(model=model)
-        words = words.using(words.load("cpu"))
+        words = _loaded(Words(model=model))
         drawn = [each.clip_id for each in samples if words(StoredWindow(dataset, each))["drawn"] > _DRAWN]
     except Exception as error:  # the build is finished, and must say so
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
@@ -44,6 +44,20 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
             f"note: in {len(drawn)} of {counted(len(samples), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
             f"or rendered; to leave these out, build with --measure words --set measures.words.max_drawn={_DRAWN}"
         )
+
+
+def _loaded(words: Words) -> Words:
+    """Without the progress bar and the warnings of transformers, which would land in the summary of the build."""
+    from transformers.utils import logging
+
+    had_bar = logging.is_progress_bar_enabled()
+    logging.disable_progress_bar()
+    try:
+        with _without_report():
+            return words.using(words.load("cpu"))
+    finally:
+        if had_bar:
+            logging.enable_progress_bar()
 
 
 def _spread(dataset: Path, record: DatasetRecord) -> list[StoredSample]:
