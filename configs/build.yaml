@@ -9,12 +9,17 @@ curate:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
   character:
     each: true                   # default false; every person gets a lane
+    rejoin: true                 # default false; and keeps it through a pan, a turn or a cover
     silhouettes: true            # default false
     max_passer_share: 0.02       # default none
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
   export:
     framing: auto                # default wide
+  quality:
+    grading: true                # default false; a note says how much looks ungraded
+  motion:
+    own: true                    # default false; what the camera does, or the noise of a small face, is no motion
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4

@@ -192,7 +192,8 @@ class Footage:
     @property
     def _watches(self) -> bool:
         config = self._config
-        return config.edits.find or config.overlays.find or config.character.max_passer_share is not None
+        limits = config.character.max_passer_share, config.quality.repeat_fps
+        return config.edits.find or config.overlays.find or limits != (None, None)
 
     def _watched(self) -> Iterator[np.ndarray]:
         return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)

@@ -9,7 +9,8 @@ import numpy as np
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._select.framing import frame_window
-from faceloom.curation._vision.motion import MOTION_STATISTICS, statistics_of_motion
+from faceloom.curation._vision.motion import MOTION_STATISTICS, own_motion, statistics_of_motion
+from faceloom.curation._vision.repeats import repeated_share
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
@@ -23,10 +24,12 @@ _GROUPS = {
     **dict.fromkeys(("other_in_crop", "silhouette_share", "face_height_px", "face_frame_share"), "_framing"),
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
     **dict.fromkeys(("frozen_share", "sharpness"), "_quality"),
+    "repeated_share": "_repeats",
     "occluded_share": "_occlusion",
     **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
 """For each statistic that a window may have, the property of :class:`Trial` that computes it."""
+_RATE_AROUND_S = 3.0
 
 
 class Trial:
@@ -79,6 +82,17 @@ class Trial:
         }
 
     @cached_property
+    def _repeats(self) -> dict[str, float]:
+        changes, fps = self._clip.changes, self._config.quality.repeat_fps
+        if changes is None or fps is None:
+            return {}
+        times_s, head = self._clip.sampling.times_s, self._framed.subject.place.head
+        # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
+        first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
+        last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
+        return {"repeated_share": repeated_share(changes.between(first_s, last_s), fps, head)}
+
+    @cached_property
     def _identity(self) -> dict[str, float]:
         statistics = self._clip._per_frame.identity(self.window, self._shot)
         return {name: value for name, value in statistics.items() if not isnan(value)}
@@ -95,7 +109,10 @@ class Trial:
     def _motion(self) -> dict[str, float]:
         clip, part, (pose, lip_gaps_cm) = self._clip, self._part, self._head
         aspects, blendshapes = clip._per_frame.mouth_aspects[part], clip.track.record.blendshapes[part]
-        return statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        if not self._config.motion.own:
+            return moved
+        return own_motion(moved, pose, self._framed.subject.face_px, clip.track.skin[part])
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:
