@@ -77,6 +77,8 @@ def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
     # With neighbours on one side only, ordinary motion scores up to twice as high.
     scores[: near + 1] /= 2
     scores[near + 1 :][-near:] /= 2
+    scores[:2] /= 2  # and nothing on that side explains it
+    scores[2:][-1:] /= 2
     return scores
 
 

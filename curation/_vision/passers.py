@@ -12,8 +12,9 @@ from faceloom.landmarks.landmarker import Box
 
 _MOVING, _CAMERA = 6.0, 2.0  # levels per frame at 30 fps: of a cell, and of half of all cells
 _OWN = np.array([-1.0, -0.7, 1.0, 1000.0])  # the person's own place beyond the face's box, in its widths and heights
-_LEAST_AREA, _LEAST_WAY, _ARM = 2.0, 1.5, 3.5  # in faces. An arm is smaller, and a neighbour who sways stays in place.
-_LEAST_S = 0.2
+_LEAST_AREA, _LEAST_WAY, _ARM = 2.0, 2.0, 3.5  # in faces. The person's own arm is smaller, and nearer.
+_STEADY = 0.9  # correlation of place and time; neighbours who sway go back and forth
+_LEAST_S, _MOST_S = 0.2, 6.0
 _STEP_S = 0.25
 _BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be told from them
 
@@ -50,8 +51,13 @@ def _way(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes: C
     boxes = [changes.box_of(frame) for frame in cells[large]]
     middles = np.array([box.centre[0] for box in boxes])
     farthest = max(max(face.centre[0] - box.x0, box.x1 - face.centre[0]) for box in boxes)
-    from_outside = farthest >= _ARM * face.width or (cells[:, :, 0].any() and cells[:, :, -1].any())
-    if np.ptp(middles) < _LEAST_WAY * face.width or np.median([box.y0 for box in boxes]) > face.y1 or not from_outside:
+    if (
+        np.ptp(times_s[large]) > _MOST_S
+        or abs(middles[-1] - middles[0]) < _LEAST_WAY * face.width
+        or abs(np.corrcoef(times_s[large], middles)[0, 1]) < _STEADY
+        or farthest < _ARM * face.width
+        or np.median([box.y0 for box in boxes]) > face.y1
+    ):
         return []
     found, step = [], max(1, round(_STEP_S * changes.fps))
     for first in range(0, len(cells), step):

@@ -152,12 +152,12 @@ RULES: tuple[Rule, ...] = (
     Rule(
         "other_body", "window", statistic("silhouette_share"), setting("character.max_silhouette_share"), at_most=True
     ),
+    Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
+    Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
     Rule("passer", "window", statistic("passer_share"), setting("character.max_passer_share"), at_most=True),
     Rule("overlay", "window", statistic("overlay_share"), setting("overlays.max_share"), at_most=True),
     Rule("head_cut_off", "window", statistic("headroom"), setting("crop.min_headroom")),
     Rule("off_centre", "window", statistic("off_centre"), setting("crop.max_off_centre"), at_most=True),
-    Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
-    Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
     Rule("identity", "window", statistic("identity_shift_cm"), setting("identity_check.max_shift_cm"), at_most=True),
     Rule(
         "identity_in_shot",
