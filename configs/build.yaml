@@ -13,6 +13,8 @@ curate:
     most: 100000                 # default 4
   sound:
     own_turns: true              # default false; for a later export, since a sample alone is too short to judge sync
+    fix_sync: true               # default false; audio that is out of sync is shifted
+    max_unfixed_ms: 120          # default none
   face:
     encoder: siglip              # default patches
   run:

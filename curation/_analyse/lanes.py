@@ -94,6 +94,8 @@ class Analyst:
         whole = (0, len(sampling.indices))
         known = dict(self.footage.part.statistics)
         del known["repeated_share"]  # a recording of a screen may stall in one shot only
+        if config.export.frames:  # rounded times must not cost a clip that is exactly long enough
+            known["duration_s"] = max(known["duration_s"], (whole[1] - 1) / sampling.fps)
         if broken := first_failure(known, config):
             yield ShotAnalysis([self._lane(whole, known, broken)])
             return

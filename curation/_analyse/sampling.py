@@ -32,6 +32,12 @@ class Sampling:
     fps: float
     duration_s: float
 
+    def _span_s(self, start: int, stop: int, source_fps: float) -> float:
+        """The time from the first to the last of these frames. If they are all that the clip has, to its very last frame."""
+        half = 0.5 / source_fps if source_fps else 0.0
+        is_all = stop - start > int((self.duration_s + half) * self.fps + 1e-9)
+        return self.duration_s if is_all else float(self.times_s[stop - 1] - self.times_s[start])
+
 
 def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     """The frames of ``clip`` to analyse.

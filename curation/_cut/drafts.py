@@ -215,6 +215,11 @@ def _with_video(
         }
         if reason := other_voice(best.longer.statistics):
             meta["longer"]["other_voice"] = reason
+    if config.export.frames:
+        whole = best.longer or best
+        last_s = round(float(sampling.times_s[whole.start]) + sampling._span_s(whole.start, whole.stop, probed.fps), 6)
+        if last_s > sampling.times_s[whole.stop - 1] + 1e-6:
+            meta["last_pts_s"] = last_s
     if config.export.sizes:
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:

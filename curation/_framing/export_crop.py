@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Annotated, Literal, NamedTuple
 
 import numpy as np
-from pydantic import Field
+from pydantic import AfterValidator, Field, PositiveInt
 
 from faceloom.config import Section
 from faceloom.curation._framing.crop import (
@@ -34,6 +34,10 @@ _WHOLE = 0.98
 """Share of a face or head from which a crop counts as showing it whole."""
 
 
+def _ascending(numbers: tuple[int, ...]) -> tuple[int, ...]:
+    return tuple(sorted(set(numbers)))
+
+
 class ExportConfig(Section):
     """The clips that will be exported. ``faceloom build --for`` sets this, so that the rules judge what a trainer gets."""
 
@@ -44,6 +48,13 @@ class ExportConfig(Section):
     """``close``: a close-up. ``upper``: the upper body. ``wide``: as wide as the source and the size of the face allow."""
     seconds: float = Field(0.0, ge=0, le=10)
     """Duration of an exported clip. If words are transcribed, windows are moved so that it begins and ends in a pause."""
+    frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_ascending)] = Field(
+        (), exclude_if=lambda given: not given
+    )
+    """The numbers of frames that an exported clip may have. Each shot is filled with the longest, and one that is just long
+    enough is taken whole. ``seconds`` and ``window.frames`` are those of the longest. Without any, only ``window`` counts."""
+    fps: int = Field(16, ge=1, exclude_if=lambda fps: fps == 16)
+    """The rate of those frames."""
     video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
     """How the videos of these sizes are compressed."""
 

@@ -33,6 +33,8 @@ def _measuring_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
     """What the added measures may take. If they reject every window, they see them all."""
     stride = _MEASURED_STEP if takes_every_second(clip, config) else config.window.stride
     windows = 1 + _span_s(clip, probed) * config.video.fps / stride
+    if len(config.export.frames) > 1:
+        windows *= 2  # the shortest is tried where a longer one is rejected
     return windows * (2 if config.window.longer_s else 1) * sum(own.window_s for own in own_measures(config))
 
 

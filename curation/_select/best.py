@@ -56,7 +56,7 @@ def select_best(
     if windows and (all_statistics or passing_windows(windows[:1], statistics, config)):
         best = best_measured(found, statistics, config, judge.measured)
         if config.export.seconds and judge.broken(best[0]) is None:
-            best = in_pauses(best, followed, config, judge.spoken, judge.passed)
+            best = in_pauses(best, followed, config, judge.spoken, judge.passed, judge.clip_s)
         windows = [judge.noted(window) for window in best]
     if windows:
         statistics = statistics | windows[0].statistics

@@ -7,6 +7,7 @@ from typing import Protocol
 import numpy as np
 
 from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._clip_lengths import clip_s
 from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
 from faceloom.curation._select.measures import StoredMeasure, Unseen
@@ -68,10 +69,17 @@ class Judge:
         """The first rule that ``window`` breaks, as far as it is measured."""
         return first_failure({**self.statistics, **window.statistics}, self.config)
 
+    def clip_s(self, window: Candidate) -> float:
+        """The seconds of the clip that is exported from ``window``; 0 if that is not known."""
+        if len(self.config.export.frames) < 2:
+            return self.config.export.seconds
+        span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
+        return clip_s(window.stop - window.start, span_s, self.config)
+
     def measured(self, window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
         config, view = self.config, self._shots.view(window, self._reader)
-        view.clip_s, view.longer_s, view.others = config.export.seconds, config.window.longer_s, self._others
+        view.clip_s, view.longer_s, view.others = self.clip_s(window), config.window.longer_s, self._others
         late: dict[str, float] = {}
         for measure in self._measures:
             if not (measure.has_limits or self._all_statistics) and first_failure(late, config):

@@ -26,11 +26,13 @@ def in_pauses(
     config: CurationConfig,
     spoken: Callable[[Candidate], np.ndarray | None],
     judged: Callable[[Candidate], Candidate | None],
+    clip_s: Callable[[Candidate], float],
 ) -> list[Candidate]:
     """``windows``, each at the nearest position in its shot where it cuts the fewest words.
 
     ``spoken`` gives the times ``[N, 2]`` of the words around a window, if they are known. ``judged`` gives a window with all
-    its statistics, or None if it breaks a rule. Windows overlap no more than they may.
+    its statistics, or None if it breaks a rule. ``clip_s`` gives the seconds of its clip. Windows overlap no more than they
+    may.
     """
     result, found = list(windows), clip.track.record.found & clip.clear
     shots, reach = clip.shots(config.character.max_gap), round(_REACH_S * clip.sampling.fps)
@@ -40,9 +42,7 @@ def in_pauses(
         shot = next((a, b) for a, b in shots if a <= window.start and window.stop <= b)
         length = window.stop - window.start
         starts = np.arange(max(shot[0], window.start - reach), min(shot[1] - length, window.start + reach) + 1)
-        cut = dict(
-            zip(starts.tolist(), words_cut(clip.sampling.times_s[starts], config.export.seconds, words), strict=True)
-        )
+        cut = dict(zip(starts.tolist(), words_cut(clip.sampling.times_s[starts], clip_s(window), words), strict=True))
         others = [(other.start, other.stop) for other in result if other is not window]
         better = [
             (start, start + length)

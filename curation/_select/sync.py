@@ -13,4 +13,5 @@ def late_ms(window: Candidate, config: CurationConfig) -> float:
     """How much later the sound of ``window`` must come to be in time with the lips; 0 if it stays as it is."""
     offset_ms, gain = (window.statistics.get(name, 0.0) for name in ("sync_offset_ms", "sync_gain"))
     sure = gain >= _SURE_GAIN and abs(offset_ms) >= _LEAST_FIXED_MS
-    return offset_ms if config.sound.fix_sync and sure else 0.0
+    large = config.sound.max_unfixed_ms is not None and abs(offset_ms) > config.sound.max_unfixed_ms
+    return offset_ms if config.sound.fix_sync and (sure or large) else 0.0

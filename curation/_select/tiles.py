@@ -1,11 +1,12 @@
 """Fills the shots of one followed face with windows that do not overlap, and says what cost the frames between them."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from faceloom.curation._analyse.lanes import too_short
+from faceloom.curation._clip_lengths import clip_s, windows_of
 from faceloom.curation._select.candidates import Candidate, Span, _alone, _candidate
 from faceloom.curation._select.judging import Judge
 from faceloom.curation._select.pauses import words_cut
@@ -21,6 +22,11 @@ _MEASURED_STEP = 12
 _PAUSE_S = 2.0  # how much later a window may begin, so as not to cut a word
 _COSTLY_PAUSE_S, _MANY = 1.0, 6
 """Where at least so many windows still fit, one may move so far although that costs time."""
+_WORTH_A_CLIP_S = 0.75
+"""What two shorter clips must gain to take the place of a longer one."""
+
+_Clips = Mapping[int, float]
+"""The seconds of the exported clip that a window gives, by its number of frames."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -43,6 +49,7 @@ class Tiling:
 def tile(judge: Judge, brief: bool = False) -> Tiling:
     """Take the earliest window that passes, again and again, which gives as many as fit. Shorter ones then fill the gaps.
 
+    With ``export.frames``, each window has the length of one of those clips: the longest that passes.
     ``brief`` is faster, and gives the same windows and rules. But a loss may then lack its window and its statistics.
     """
     clip, config = judge.clip, judge.config
@@ -52,12 +59,19 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     tiling = Tiling([lost if clear else second for clear in clip.clear])
     for shot in clip.shots(config.character.max_gap):
         start, stop = shot
-        if stop - start < least:
+        clips = _clips(judge, shot) if config.export.frames else None
+        if stop - start < least or clips == {}:
             ends_at_cut = any(at < len(found) and clip.track.starts[at] for at in shot)
             cause = ("shot_too_short", "shot_run_s") if ends_at_cut else ("face_lost", "track_run_s")
-            tiling.losses[start:stop] = [Loss(*too_short(*cause, stop - start, fps, least))] * (stop - start)
+            loss = Loss(*too_short(*cause, stop - start, fps, least))
+            tiling.losses[start:stop] = [loss if stop - start < least else _just_short(judge, shot, *cause)] * (
+                stop - start
+            )
             continue
         tiling.losses[start:stop] = [None] * (stop - start)
+        if clips:
+            tiling.windows += _fill(judge, shot, shot, min(clips), tiling, brief, clips)
+            continue
         full = list(_fill(judge, shot, shot, config.window.frames, tiling, brief))
         free = np.ones(stop, bool)
         for first, end in [(0, start), *((window.start, window.stop) for window in full)]:
@@ -68,29 +82,120 @@ def tile(judge: Judge, brief: bool = False) -> Tiling:
     return tiling
 
 
-def _fill(judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling, brief: bool) -> Iterator[Candidate]:
-    """Windows of at least ``length`` frames within ``span``. Notes in ``tiling`` what cost the other frames."""
-    at, stop = span
+def _clips(judge: Judge, shot: Span) -> _Clips:
+    """The windows that fit into ``shot``. The whole shot is one, if it just holds a longer clip than the others."""
+    config, frames = judge.config, shot[1] - shot[0]
+    clips = {size: seconds for size, seconds in windows_of(config).items() if size <= frames}
+    whole_s = clip_s(frames, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config)
+    return clips | {frames: whole_s} if whole_s > max(clips.values(), default=0.0) else clips
+
+
+def _just_short(judge: Judge, shot: Span, rule: str, statistic: str) -> Loss:
+    """The loss of a ``shot`` that has enough analysed frames, but ends before the last frame of the shortest clip."""
+    export, span_s = judge.config.export, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
+    return Loss(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
+
+
+def _fill(
+    judge: Judge, shot: Span, span: Span, length: int, tiling: Tiling, brief: bool, clips: _Clips | None = None
+) -> Iterator[Candidate]:
+    """Windows of at least ``length`` frames within ``span``. Notes in ``tiling`` what cost the other frames.
+
+    With ``clips``, each has one of their sizes.
+    """
+    (at, stop), full = span, judge.config.window.frames
     while at + length <= stop:
-        tried = _cheaply(judge, shot, (at, at + length), brief)
-        step = _STEP
+        rest, step = (at, stop), _STEP
+        tried = _of_clips(judge, shot, rest, clips, brief) if clips else _longest(judge, shot, rest, length, brief)
         if isinstance(tried, Candidate):
-            ends = range(min(stop, at + judge.config.window.frames), at + length, -_STEP)
-            longer = (_cheaply(judge, shot, (at, end), brief=True) for end in ends)
-            window = judge.complete(next((each for each in longer if isinstance(each, Candidate)), tried))
-            if (broken := judge.broken(window)) is None:
-                fitting, spare = divmod(stop - at, length)
-                if fitting >= _MANY:
-                    spare = max(spare, round(_COSTLY_PAUSE_S * judge.clip.sampling.fps))
-                window = _in_pause(judge, shot, window, spare)
-                if length == judge.config.window.frames:  # what made earlier tries fail lies in front of this window
-                    tiling.losses[at:stop] = [None] * (stop - at)
-                yield window
-                at = window.stop
-                continue
-            tried, step = _loss(judge, broken, window), _MEASURED_STEP
-        tiling.losses[at : at + length] = [tried] * length
-        at = min(at + step, stop - length) if at + length < stop else stop
+            shorter = sorted(size for size in clips or () if at + size < tried.stop)
+            tried, step = _measured_or_shorter(judge, shot, tried, shorter), _MEASURED_STEP
+        if isinstance(tried, Loss):
+            tiling.losses[at : at + length] = [tried] * length
+            at = min(at + step, stop - length) if at + length < stop else stop
+            continue
+        fitting, spare = divmod(stop - at, tried.stop - at if clips else length)
+        if clips and len(clips) > 1 and stop - tried.stop >= length:
+            spare = 0  # a shorter clip takes that time
+        if fitting >= _MANY:
+            spare = max(spare, round(_COSTLY_PAUSE_S * judge.clip.sampling.fps))
+        if clips or tried.stop - at == full:
+            tried = _in_pause(judge, shot, tried, spare)
+        if clips or length == full:  # what made earlier tries fail lies in front of this window
+            tiling.losses[at:stop] = [None] * (stop - at)
+        yield tried
+        at = tried.stop
+
+
+def _longest(judge: Judge, shot: Span, span: Span, length: int, brief: bool) -> Candidate | Loss:
+    """The window of ``length`` frames with which ``span`` begins, made as long as passes."""
+    at, stop = span
+    tried = _cheaply(judge, shot, (at, at + length), brief)
+    ends = range(min(stop, at + judge.config.window.frames), at + length, -_STEP)
+    return tried if isinstance(tried, Loss) else _first_passing(judge, shot, at, ends) or tried
+
+
+def _of_clips(judge: Judge, shot: Span, span: Span, clips: _Clips, brief: bool) -> Candidate | Loss:
+    """The longest window that passes at the start of ``span``, or the first of two that use the time better.
+
+    Where both the longest and the shortest fail, those between are not tried.
+    """
+    at, stop = span
+    *longer, shortest = sorted((at + size for size in clips if at + size <= stop), reverse=True)
+    window = _first_passing(judge, shot, at, longer[:1])
+    if window is None:
+        tried = _cheaply(judge, shot, (at, shortest), brief)
+        if isinstance(tried, Loss):
+            return tried
+        window = _first_passing(judge, shot, at, longer[1:]) or tried
+    if len(clips) == 1:
+        return window
+    least = shortest - at
+    # A rest that is too short for a clip, because the shot ends or a rule is broken, is shared between two.
+    for end in range(min(stop, window.stop + least), window.stop, -_STEP):
+        if (first := _first_of_two(clips, end - at, window.stop - at)) is None:
+            break
+        if _first_passing(judge, shot, end - least, [end]):
+            return window if end - least == window.stop else _first_passing(judge, shot, at, [at + first]) or window
+    return window
+
+
+def _first_of_two(clips: _Clips, frames: int, alone: int) -> int | None:
+    """The longer of the two windows that make most of ``frames``; None unless they give more than one of ``alone`` frames."""
+    pairs = [(round(clips[a] + clips[b], 3), a) for a in clips for b in clips if b <= a <= alone and a + b <= frames]
+    seconds, first = max(pairs, default=(0.0, None))
+    return first if seconds > clips[alone] + _WORTH_A_CLIP_S else None
+
+
+def _first_passing(judge: Judge, shot: Span, start: int, ends: Iterable[int]) -> Candidate | None:
+    """The first of the windows from ``start`` to each of the ``ends`` that passes the rules that need no measure."""
+    tried = (_cheaply(judge, shot, (start, end), brief=True) for end in ends)
+    return next((each for each in tried if isinstance(each, Candidate)), None)
+
+
+def _measured_or_shorter(judge: Judge, shot: Span, window: Candidate, shorter: list[int]) -> Candidate | Loss:
+    """As :func:`_measured`. If a measure rejects ``window``, the longest of the ascending ``shorter`` sizes that passes.
+
+    Each try runs networks. So the shortest decides whether any passes, and the others are searched by halves.
+    """
+    best, middle = _measured(judge, window), 0
+    if isinstance(best, Candidate):
+        return best
+    while shorter:
+        tried = _first_passing(judge, shot, window.start, [window.start + shorter[middle]])
+        if tried and isinstance(measured := _measured(judge, tried), Candidate):
+            best, shorter = measured, shorter[middle + 1 :]
+        else:
+            shorter = shorter[:middle]
+        middle = len(shorter) // 2
+    return best
+
+
+def _measured(judge: Judge, window: Candidate) -> Candidate | Loss:
+    """``window`` with what the measures find, if it passes their rules."""
+    window = judge.complete(window)
+    broken = judge.broken(window)
+    return window if broken is None else _loss(judge, broken, window)
 
 
 def _cheaply(judge: Judge, shot: Span, span: Span, brief: bool) -> Candidate | Loss:
@@ -116,12 +221,11 @@ def _loss(judge: Judge, rule: Rejected, window: Candidate) -> Loss:
 
 def _in_pause(judge: Judge, shot: Span, window: Candidate, spare: int) -> Candidate:
     """``window``, or one up to ``spare`` frames later whose exported clip cuts fewer words."""
-    sampling, seconds = judge.clip.sampling, judge.config.export.seconds
+    sampling = judge.clip.sampling
     spare = min(spare, round(_PAUSE_S * sampling.fps), shot[1] - window.stop)
-    if not (seconds and spare) or window.stop - window.start < judge.config.window.frames:
+    if not (judge.config.export.seconds and spare) or (words := judge.spoken(window)) is None:
         return window
-    if (words := judge.spoken(window)) is None:
-        return window
-    later = int(words_cut(sampling.times_s[window.start : window.start + spare + 1], seconds, words).argmin())
+    starts_s = sampling.times_s[window.start : window.start + spare + 1]
+    later = int(words_cut(starts_s, judge.clip_s(window), words).argmin())
     moved = _cheaply(judge, shot, (window.start + later, window.stop + later), brief=True) if later else None
     return (judge.passed(moved) if isinstance(moved, Candidate) else None) or window

@@ -4,7 +4,7 @@ They are stored in ``chosen.parquet`` before the first is cut, because the same 
 taken down, or copies are found. What was chosen stays. Only parts that are new to the export can add to it.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation._clip_lengths import _ROUNDED_S
 from faceloom.curation.exports.outcomes import read_fragment
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
@@ -46,15 +47,17 @@ def select(
     out: Path,
     selection: Selection,
     where: str | None,
-    seconds: float,
+    seconds: Sequence[float],
     done: Collection[int],
 ) -> Choice:
-    """The clips for the export ``out``, each of which lasts so many ``seconds``. The parts ``done`` are cut already.
+    """The clips for the export ``out``, each of which lasts the longest of the ascending ``seconds`` that its sample has.
 
-    Raises :class:`UserError` if no clip is chosen, or if those of an earlier run cannot be chosen again.
+    The parts ``done`` are cut already. Raises :class:`UserError` if no clip is chosen, or if those of an earlier run
+    cannot be chosen again.
     """
     traits = read_traits(dataset, base)
-    traits = replace(traits, seconds=np.full(len(traits), seconds))
+    fitting = np.searchsorted(seconds, traits.seconds + _ROUNDED_S, "right")
+    traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
     allowed = samples_meeting(dataset, base, traits, where)
     paths = [ledger_path(dataset, part) for part in range(base.manifest.blocks)]
     ids = [ledger["clip_id"].combine_chunks() for ledger in read_fragments(paths, ["clip_id"])]

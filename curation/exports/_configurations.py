@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import yaml
 
+from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._recipes import DATASET, TRAIN_YAML
 from faceloom.curation.exports._sizes import Size
 from faceloom.curation.exports.loaders import AT_START, Loader
@@ -25,12 +26,17 @@ Bucket = Callable[[Size, int], Size]
 
 @dataclass(frozen=True)
 class Folder:
-    """A folder of videos, and the fewest ``frames`` that each must give."""
+    """A folder of videos, and the ``lengths`` that they are trained in. Each must give the shortest."""
 
     path: Path
     loader: Loader
-    frames: int
+    lengths: Lengths
     bucket: Bucket | None = None
+
+
+def any_length(target: Target, most: int = 1000) -> Lengths:
+    """The lengths of a trainer that takes as many frames of each video as the model can, up to ``most``."""
+    return tuple(filter(target.takes, range(most + 1))) or (target.fewest,)
 
 
 def usual_name(target: Target) -> str:
@@ -60,8 +66,9 @@ def _of_ai_toolkit(path: Path, target: Target) -> Iterator[Folder | Fault]:
 def _of_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder | Fault]:
     frames, fps = int(dataset.get("num_frames", 1)), dataset.get("fps", 24)
     loader = replace(target.loader, beside="." + dataset.get("caption_ext", "txt").removeprefix("."))
+    lengths: Lengths = (frames,)
     if dataset.get("auto_frame_count"):
-        frames, loader = target.fewest, replace(loader, spreads=False, repeats="shows frames twice")
+        lengths, loader = any_length(target), replace(loader, spreads=False, repeats="shows frames twice")
     elif frames <= 1:
         yield Fault("num_frames is missing or 1", "reads no videos there", f"add num_frames: {target.usual_frames}")
         return
@@ -76,7 +83,7 @@ def _of_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Folder |
         loader = replace(loader, mute="")
     if not dataset.get("buckets", True):
         yield Fault("buckets is off", "stops at the first video", "delete that line")
-    yield Folder(Path(dataset.get("dataset_path") or dataset["folder_path"]), loader, frames)
+    yield Folder(Path(dataset.get("dataset_path") or dataset["folder_path"]), loader, lengths)
 
 
 def _of_diffusion_pipe(path: Path, target: Target) -> Iterator[Folder | Fault]:
@@ -91,8 +98,13 @@ def _of_diffusion_pipe(path: Path, target: Target) -> Iterator[Folder | Fault]:
         directory = settings | own
         buckets = _buckets(directory, target.multiple)
         if "size_buckets" in directory and _confuses(buckets):
-            remedy = "list each shape once, from upright to landscape, all with one length"
+            remedy = (
+                "list each shape once, from upright to landscape, all with one length; for several, use frame_buckets"
+            )
             yield Fault("size_buckets are not in the order of their shapes", "crops videos to the wrong ones", remedy)
+        elif "size_buckets" in directory and _overlooks(buckets):
+            remedy = "for several lengths, write resolutions, ar_buckets and frame_buckets instead"
+            yield Fault("size_buckets have a shape more than once", "never uses the last, or the shorter", remedy)
         buckets = [bucket for bucket in buckets if bucket[2] > 1]
         if not buckets:
             remedy = f"add a bucket of {target.usual_frames} frames"
@@ -105,7 +117,8 @@ def _of_diffusion_pipe(path: Path, target: Target) -> Iterator[Folder | Fault]:
         loader = target.loader
         if not directory.get("skip_empty_caption", True):
             loader = replace(loader, no_caption=loader.empty_caption)
-        yield Folder(Path(directory["path"]), loader, min(frames for *_, frames in buckets), partial(_nearest, buckets))
+        lengths = tuple(sorted({frames for *_, frames in buckets}))
+        yield Folder(Path(directory["path"]), loader, lengths, partial(_nearest, buckets))
 
 
 def _buckets(directory: Mapping[str, Any], multiple: int) -> list[tuple[int, int, int]]:
@@ -140,6 +153,11 @@ def _confuses(buckets: Sequence[tuple[int, int, int]]) -> bool:
     shapes = [round(width / height, 3) for width, height, _ in by_length]
     pairs = zip(by_length, shapes, sorted(set(shapes)), strict=False)
     return any(frames > 1 and own != paired for (_, _, frames), own, paired in pairs)
+
+
+def _overlooks(buckets: Sequence[tuple[int, int, int]]) -> bool:
+    """Whether diffusion-pipe never picks some bucket for videos: it looks only at as many as there are shapes."""
+    return sum(frames > 1 for *_, frames in buckets) > len({round(width / height, 3) for width, height, _ in buckets})
 
 
 def _nearest(buckets: Sequence[tuple[int, int, int]], size: Size, frames: int) -> Size:

@@ -4,13 +4,15 @@ The buckets are the sizes of the clips, so that none is cropped, scaled or dropp
 start for a LoRA.
 """
 
+import itertools
 import json
 import math
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._sizes import Size, area, spelled
 from faceloom.shards._format.storage import write_atomic
 
@@ -22,7 +24,7 @@ class Contents:
     out: Path
     """Absolute."""
     videos: Path
-    frames: int
+    lengths: Lengths
     fps: int
     sizes: tuple[Size, ...]
     """At least one."""
@@ -30,8 +32,13 @@ class Contents:
     """The model's own three sizes if ``sizes`` are among them, or else ``sizes``."""
     multiple: int
     """Of the sides of the trainer's buckets."""
-    clips: Mapping[Size, Sequence[tuple[str, str]]] = field(default_factory=dict)
-    """File in ``out`` and prompt of each, for trainers that have no list of their own."""
+    clips: Mapping[tuple[Size, int], Sequence[tuple[str, str]]] = field(default_factory=dict)
+    """File in ``out`` and prompt of each by size and frames, for trainers that have no list of their own."""
+
+    @property
+    def frames(self) -> int:
+        """Of the longest clips."""
+        return self.lengths[-1]
 
 
 SizeArguments = Callable[[Contents], str]
@@ -100,32 +107,40 @@ def nemo_triplet_sizes(export: Contents) -> str:
 
 
 def ltx2_sizes(export: Contents) -> str:
-    """A bucket for each size."""
-    return f"--resolution-buckets '{';'.join(f'{width}x{height}x{export.frames}' for width, height in export.sizes)}'"
+    """A bucket for each size in each length. If a clip's own were missing, it could land in one of another shape."""
+    buckets = (f"{spelled([size])}x{frames}" for size in export.sizes for frames in export.lengths)
+    return f"--resolution-buckets '{';'.join(buckets)}'"
 
 
 def musubi(export: Contents) -> Mapping[str, str]:
-    """One dataset if the buckets of one resolution include all sizes; otherwise a dataset with a list for each size.
+    """One dataset if the clips have one length, and the buckets of one resolution include all sizes.
 
-    Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and ``bucket_no_upscale`` say.
+    Otherwise each size in each length is a dataset with a list: several ``target_frames`` in one would train on the beginning
+    of a long clip once for each. Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and
+    ``bucket_no_upscale`` say.
     """
 
-    def dataset(resolution: Size, source: str, cache: Path) -> str:
+    def dataset(resolution: Size, frames: int, source: str, cache: Path) -> str:
         return (
             f"\n[[datasets]]\nresolution = {list(resolution)}\n{source}\ncache_directory = {_quoted(cache)}\n"
-            f'target_frames = [{export.frames}]\nframe_extraction = "head"\n'
+            f'target_frames = [{frames}]\nframe_extraction = "head"\n'
         )
 
     files = {DATASET: '[general]\ncaption_extension = ".txt"\nbatch_size = 1\nenable_bucket = true\n'}
-    step, cache = export.multiple, export.out / "cache"
+    step, cache, several = export.multiple, export.out / "cache", len(export.lengths) > 1
     for resolution in export.sizes:
-        if not export.clips or all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes):
-            return {DATASET: files[DATASET] + dataset(resolution, f"video_directory = {_quoted(export.videos)}", cache)}
-    for size in export.sizes:
-        name = f"musubi_{spelled([size])}.jsonl"
-        rows = ({"video_path": str(export.out / file), "caption": prompt} for file, prompt in export.clips[size])
+        has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
+        if not export.clips or (has_all and not several):
+            source = f"video_directory = {_quoted(export.videos)}"
+            return {DATASET: files[DATASET] + dataset(resolution, export.frames, source, cache)}
+    for size, frames in filter(export.clips.__contains__, itertools.product(export.sizes, export.lengths)):
+        bucket = spelled([size]) + f"x{frames}" * several
+        name = f"musubi_{bucket}.jsonl"
+        rows = (
+            {"video_path": str(export.out / file), "caption": prompt} for file, prompt in export.clips[size, frames]
+        )
         files[name] = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows)
-        files[DATASET] += dataset(size, f"video_jsonl_file = {_quoted(export.out / name)}", cache / spelled([size]))
+        files[DATASET] += dataset(size, frames, f"video_jsonl_file = {_quoted(export.out / name)}", cache / bucket)
     return files
 
 
@@ -184,6 +199,8 @@ class AiToolkit:
     def __call__(self, export: Contents) -> Mapping[str, str]:
         """It never enlarges, so each video that has at most ``resolution`` squared pixels is its own bucket."""
         network, train, model = ("\n        ".join(lines) for lines in (self.network, self.train, self.model))
+        # Without it, short clips are stretched to num_frames.
+        own_lengths = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
         return {
             TRAIN_YAML: f"""\
 job: extension
@@ -197,7 +214,7 @@ config:
         - folder_path: {_quoted(export.videos)}
           caption_ext: txt
           resolution: {math.isqrt(max(map(area, export.sizes)) - 1) + 1}
-          num_frames: {export.frames}
+          num_frames: {export.frames}{own_lengths}
           fps: {export.fps}
           do_audio: {str(self.audio).lower()}
           cache_latents_to_disk: true
@@ -253,6 +270,33 @@ AI_TOOLKIT_H3 = AiToolkit(
 )
 
 
+def shared_resolution(sizes: Collection[Size]) -> int | None:
+    """A resolution from which diffusion-pipe computes exactly these ``sizes``, given their shapes; None if there is none."""
+
+    def bucket(side: int, ratio: float) -> Size:
+        width = math.sqrt(side**2 * ratio)
+        return round(width / 16) * 16, round(side**2 / width / 16) * 16
+
+    middle = round(math.sqrt(sum(map(area, sizes)) / len(sizes)))
+    near = sorted(range(middle - 16, middle + 17), key=lambda side: abs(side - middle))
+    return next((side for side in near if all(bucket(side, round(w / h, 3)) == (w, h) for w, h in sizes)), None)
+
+
+def _diffusion_pipe_buckets(export: Contents) -> str:
+    # It sorts the shapes of size_buckets, but not the buckets, and then picks one by the position of its shape.
+    sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
+    if len(export.lengths) == 1:
+        return (
+            "# Keep these in order from upright to landscape, or the trainer crops clips to the wrong ones.\n"
+            f"size_buckets = {[[*size, export.frames] for size in sizes]}"
+        )
+    return (
+        "# These give the sizes of the clips. With size_buckets, the trainer would leave out the shorter clips.\n"
+        f"resolutions = [{shared_resolution(sizes)}]\nenable_ar_bucket = true\n"
+        f"ar_buckets = {[list(size) for size in sizes]}\nframe_buckets = {list(export.lengths)}"
+    )
+
+
 @dataclass(frozen=True)
 class DiffusionPipe:
     """A recipe for diffusion-pipe. ``model`` is that section of its TOML."""
@@ -261,12 +305,9 @@ class DiffusionPipe:
 
     def __call__(self, export: Contents) -> Mapping[str, str]:
         """The dataset's file, and that of the training, which names it."""
-        # It sorts the buckets' shapes, but not the buckets, and then picks one by the position of its shape.
-        sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
         return {
             DATASET: f"""\
-# Keep these in order from upright to landscape, or the trainer crops clips to the wrong ones.
-size_buckets = {[[*size, export.frames] for size in sizes]}
+{_diffusion_pipe_buckets(export)}
 
 [[directory]]
 path = {_quoted(export.videos)}

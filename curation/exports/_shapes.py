@@ -3,15 +3,13 @@
 from contextlib import suppress
 from typing import get_args
 
+from faceloom.curation._clip_lengths import SLACK_S
 from faceloom.curation._framing.export_crop import ExportConfig, Framing
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.targets import SAMPLE_S, Target
 from faceloom.errors import UserError
 from faceloom.shards.schema import FRAMES
-
-SLACK_S = 0.04
-"""By how much a window is longer than its clip: the source's frames at both ends may be a little closer together."""
 
 
 def crops_of(target: Target, size: str | None, framing: str | None, known: ExportConfig) -> ExportConfig | None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports.outcomes import (
     drivers_of,
     fragment_path,
@@ -59,7 +60,9 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
     return losses
 
 
-def remove_losses(out: Path, target: Target, frames: int, parts: int, losses: list[Loss], *, unfinished: bool) -> None:
+def remove_losses(
+    out: Path, target: Target, frames: int | Lengths, parts: int, losses: list[Loss], *, unfinished: bool
+) -> None:
     """Delete the files and rows of ``losses``, and the log, and write the trainer's lists again.
 
     An ``unfinished`` export also loses the files of clips that it has not committed, because nothing says whose they are.

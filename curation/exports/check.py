@@ -5,6 +5,7 @@ Videos are measured by their headers and the times of their packets. Only decord
 
 import filecmp
 import math
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
@@ -13,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from faceloom.curation.exports._frames import Frames
 from faceloom.curation.exports._listening import listen
 from faceloom.curation.exports._tracks import track_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
@@ -36,7 +38,7 @@ _SPEED = "learns the wrong speed of motion"
 _skim = lru_cache(maxsize=256)(skim)  # many rows may share a video, such as a black one
 
 
-def check(given: Path, target: Target, frames: int | None, *, decord: bool = False) -> Iterator[Row]:
+def check(given: Path, target: Target, frames: Frames | None, *, decord: bool = False) -> Iterator[Row]:
     """The rows of a folder or list, each with all its faults; its cells are dropped.
 
     With ``decord``, every video is also decoded with that package, in another process.
@@ -116,6 +118,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
             try:
                 if part == "video":
                     first = _Video(column, listing.root / value)
+                    listing = _in_its_length(first, listing)
                     yield from _of_video(first, cells, listing)
                 else:
                     yield from _of_other(column, part, listing.root / value, first, listing)
@@ -221,6 +224,12 @@ def _of_any(video: _Video, listing: Listing) -> Iterator[Fault]:
         yield Fault(what, _SPEED, f"convert it to {fps:g} per second")
     elif not video.steady:
         yield Fault(f"{video.column} has a variable frame rate", _SPEED, f"convert it to {fps:g} per second, constant")
+
+
+def _in_its_length(video: _Video, listing: Listing) -> Listing:
+    """``listing`` with the longest of its lengths that ``video`` has."""
+    fitting = bisect_right(listing.longer, video.frames, key=lambda each: _needed(video, replace(listing, frames=each)))
+    return replace(listing, frames=listing.longer[fitting - 1]) if fitting else listing
 
 
 def _needed(video: _Video, listing: Listing) -> int:

@@ -19,6 +19,7 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
 from faceloom.curation.exports._copying import Written, copy_or_write
+from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._words import Transcript, prompt
@@ -81,7 +82,7 @@ class KeptClip:
 class Cut:
     """What became of a clip: its video is written, unless there is a ``failure`` or a reason why it is ``unfit``.
 
-    The caption of a written clip is its whole prompt, and ``size`` is its width and height.
+    The caption of a written clip is its whole prompt, ``size`` is its width and height, and ``frames`` its length.
     """
 
     clip: KeptClip
@@ -89,16 +90,18 @@ class Cut:
     unfit: str | None = None
     size: tuple[int, int] | None = None
     _written: Written | None = None
+    frames: int | None = None
 
 
 @dataclass(frozen=True)
 class _Take:
-    """What is cut: the frames ``shown`` of the source in ``crop``. Files that begin later need a few more."""
+    """What is cut: the first ``frames`` of those ``shown`` of the source, in ``crop``. Later files need the rest."""
 
     kept: KeptClip
     meta: dict[str, Any]
     probed: Probe
     shown: NDArray[np.int64]
+    frames: int
     crop: CropWindow
     landmarks: NDArray[np.uint16]
     landmarks_s: NDArray[np.float64]
@@ -111,7 +114,7 @@ class _Take:
 
 
 class ClipCutter:
-    """Cuts clips of the dataset at ``root`` into ``out``, each into ``frames`` frames for ``target``.
+    """Cuts clips of the dataset at ``root`` into ``out``, each into the most of ``frames`` that fit, for ``target``.
 
     Without ``shapes``, each has the crop of its sample. With the files of an ``earlier`` export, which may be none, the same
     videos are copied from there, and each :class:`Cut` has checksums.
@@ -122,7 +125,7 @@ class ClipCutter:
         root: str,
         out: str,
         target: Target,
-        frames: int,
+        frames: int | Lengths,
         storage: StorageConfig,
         shapes: Shapes | None = None,
         earlier: pa.Table | None = None,
@@ -131,7 +134,7 @@ class ClipCutter:
         self._root = location(root)
         self._target = target
         self._out = Path(out)
-        self._written = self._target.written(frames)
+        self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
         self._shapes, self._earlier = shapes, earlier
         self._compression = _USUAL if shapes is None else shapes.wanted.video
@@ -163,11 +166,11 @@ class ClipCutter:
                 if "reference" in target.parts:
                     self._write_reference(take)
                 start_s = take.sound_start_s
-                said = kept.said and kept.said.between(start_s, start_s + self._written / target.fps)
+                said = kept.said and kept.said.between(start_s, start_s + take.frames / target.fps)
                 kept = replace(kept, caption=prompt(target.speech, kept.caption, said), said=said)
                 if target.loader.beside:
                     self._write_caption(replace(take, kept=kept))
-            return Cut(kept, size=take.crop.size, _written=written), None
+            return Cut(kept, size=take.crop.size, _written=written, frames=take.frames), None
         except UnfitError as error:
             return Cut(kept, unfit=str(error)), None
         except Exception as error:
@@ -197,14 +200,16 @@ class ClipCutter:
         target = self._target
         with clock.step("read"):
             sample = self._field(kept, "meta.json")
-            meta = long_enough(sample, target.fps, self._written)
+            meta = long_enough(sample, target.fps, self._lengths[-1])
             crop = window_of(meta) if self._shapes is None else None
         path = source.path(clock)
         with clock.step("probe"):
             probed = self._sources.probe(path)
             sample, meta = _on_timeline(sample, probed), _on_timeline(meta, probed)
             probed = _as_curated(probed, meta)
-            shown = shown_frames(probed, meta, target.fps, self._written)[: self._written + later_by(target)]
+            shown = shown_frames(probed, meta, target.fps, self._lengths[0])
+            frames = max(each for each in self._lengths if each <= len(shown))
+            shown = shown[: frames + later_by(target)]
             landmarks_s = np.array(sample["pts_s"][: sample["n_valid"]])
             landmarks = self._field(kept, "landmarks.u16.npy")[: sample["n_valid"]]
         with clock.step("frame"):
@@ -212,7 +217,7 @@ class ClipCutter:
                 crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta)
                 if unfit:
                     raise UnfitError(unfit)
-        return _Take(kept, meta, probed, shown, crop or stored_frame(meta), landmarks, landmarks_s)
+        return _Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
 
     def _copy_or_write_videos(self, take: _Take, track: NDArray[np.float32] | None) -> Written | None:
         """``inputs`` must name all that :meth:`_write_videos` reads."""
@@ -222,7 +227,7 @@ class ClipCutter:
         target, probed = self._target, take.probed
         parts = {"video"} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
         inputs = {
-            "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, self._written],
+            "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, take.frames],
             "target": [sorted(parts), target.fps, target.delay, target.track],
             "video": [take.crop, self._compression.model_dump(mode="json"), track],
             "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
@@ -244,7 +249,7 @@ class ClipCutter:
             face = stack.enter_context(self._video("face", kept)) if "face" in target.parts else None
             faces = Counter(self._begun_later(take, target.delay))
             for number, frame in enumerate(FrameReader(take.probed).frames(take.shown)):
-                if number < self._written:
+                if number < take.frames:
                     video.add(render_window(frame, take.crop, self._compression.quick))
                 if body is not None:
                     body.add(frame, whole[number])
@@ -256,7 +261,7 @@ class ClipCutter:
 
     def _begun_later(self, take: _Take, delay: int) -> list[int]:
         """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
-        return [min(number + delay, len(take.shown) - 1) for number in range(self._written)]
+        return [min(number + delay, len(take.shown) - 1) for number in range(take.frames)]
 
     def _write_skeleton(self, take: _Take, points: NDArray[np.float32]) -> None:
         crop = take.crop
@@ -275,7 +280,7 @@ class ClipCutter:
         if driver is None:
             raise UnfitError("its video is in no kept pair")
         begin_s = float(probed.pts_s[shown[0]] - probed.pts_s[0])
-        end_s = begin_s + (self._written - 1) / self._target.fps
+        end_s = begin_s + (take.frames - 1) / self._target.fps
         if end_s > driver.seconds:
             raise UnfitError("goes on after the end of its pair")
         other = self._drivers.probe(driver.path)
@@ -284,7 +289,7 @@ class ClipCutter:
         window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
         if window is None:
             raise UnfitError("the other video of its pair shows no face then")
-        frames = same_moments(other, probed, shown[: self._written], self._target.fps)
+        frames = same_moments(other, probed, shown[: take.frames], self._target.fps)
         with self._video("driver", kept) as video:
             for frame in FrameReader(other).frames(frames):
                 video.add(render_window(frame, window, self._compression.quick))
@@ -299,7 +304,7 @@ class ClipCutter:
         # A clip may be longer than its sample, and silent only there.
         if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
             start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
-            sound = read_sound(probed.path, start_s, self._written / fps, probed.joined, rate, most)
+            sound = read_sound(probed.path, start_s, take.frames / fps, probed.joined, rate, most)
         if sound is None or peak(sound) <= SILENCE:
             if not self._target.hears:
                 return None
@@ -352,7 +357,7 @@ class ClipCutter:
             start_s, end_s = (round(float(probed.pts_s[at] - probed.pts_s[0]), 6) for at in shown[[0, -1]])
             known |= {
                 "fps": self._target.fps,
-                "frames": self._written,
+                "frames": take.frames,
                 "width": crop.size[0],
                 "height": crop.size[1],
                 "dataset": kept.clip.dataset,
@@ -463,6 +468,8 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
         raise SourceChangedError(
             f"{probed.path} is not the file that was curated: it has other frames; restore that file, or curate this one"
         )
+    if "last_pts_s" in meta:
+        ends[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _MOVED_S)) - 1
     shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)
     if len(shown) < frames:
         raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")

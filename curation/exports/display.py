@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
+from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._words import tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
@@ -25,6 +26,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     counts: Counter[str] = Counter()
     reasons: Counter[str] = Counter()
     sizes: Counter[tuple[int, int]] = Counter()
+    lengths: Counter[int] = Counter()
     failed: list[dict[str, str]] = []
     with_words = 0
     for table in outcomes:
@@ -35,14 +37,18 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             with_words += sum(map(tells_speech, rows["caption"].to_pylist()))
         if plan.shapes is not None:
             sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
+        if plan.record.shorter:
+            lengths.update(rows["frames"].to_pylist())
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
-    fps, frames = plan.target.fps, plan.record.frames
+    fps, frames = plan.target.fps, plan.record.lengths
     exported = counted(counts["exported"], "clip")
     yield (
-        f"{plan.out}: {exported} of {frames} frames at {fps} per second, {counts['left out']} left out, "
+        f"{plan.out}: {exported} of {in_words(frames)} frames at {fps} per second, {counts['left out']} left out, "
         f"{counts['failed']} failed"
     )
     yield from (f"  {note}" for note in plan.notes)
+    if lengths:
+        yield "  frames: " + ", ".join(f"{lengths[each]} of {each}" for each in sorted(lengths, reverse=True))
     if sizes:
         yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
     yield from (f"  left out: {line}" for line in _reason_lines(reasons))

@@ -8,13 +8,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.exports._configurations import Bucket, Folder, folders_in, usual_name
+from faceloom.curation.exports._configurations import Bucket, Folder, any_length, folders_in, usual_name
+from faceloom.curation.exports._frames import Frames, Lengths
 from faceloom.curation.exports.loaders import AT_START
 from faceloom.curation.exports.rows import Fault, Row, beside, listed
 from faceloom.curation.exports.targets import Target
 from faceloom.errors import UserError
 
 _LISTS = (".json", ".jsonl", ".csv")
+_MUSUBI_MAX_FRAMES = 129
 
 
 @dataclass(frozen=True)
@@ -31,27 +33,36 @@ class Listing:
     """What the paths of files are relative to."""
     bucket: Bucket | None = None
     """None if the trainer's configuration is not known, or keeps the shape of each video."""
+    longer: tuple[int, ...] = ()
+    """Further lengths, ascending. A video is trained in the longest that it has."""
+
+    @classmethod
+    def _of(
+        cls, rows: Iterator[Row], target: Target, lengths: Lengths, fps: float, root: Path, bucket: Bucket | None = None
+    ) -> "Listing":
+        return cls(rows, target, lengths[0], fps, root, bucket, lengths[1:])
 
 
-def listings(given: Path, target: Target, frames: int | None) -> Iterator[Listing]:
+def listings(given: Path, target: Target, frames: Frames | None) -> Iterator[Listing]:
     """What the trainer reads in a folder or, if ``given`` is a file, of a list or of its configuration.
 
-    Without ``frames``, as many are trained on as the settings say, or the model usually takes. Raises :class:`UserError` if
-    there is nothing to read.
+    Without ``frames``, as many are trained on as the settings say, or the model usually takes. Several lengths count only
+    if there are no settings, which must provide for them. Raises :class:`UserError` if there is nothing to read.
     """
     if not given.exists():
         raise UserError(f"{given} does not exist; give the folder or the list that the trainer is to read")
-    if frames is not None and not target.takes(frames):
-        raise UserError(f"--frames {frames}: the model takes {target.lengths}")
-    usual = frames or target.usual_frames
+    usual = (target.usual_frames,) if frames is None else target._lengths_of(frames)
+    if odd := [each for each in usual if not target.takes(each)]:
+        raise UserError(f"--frames {odd[0]}: the model takes {target.lengths}")
+    asked = usual if frames is not None and len(usual) == 1 else None
     if target.loader.lists:
         path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
         target = _with_optional(path, _as_named(path, target))
-        yield Listing(listed(path, target), target, usual, target.fps, path.parent)
+        yield Listing._of(listed(path, target), target, usual, target.fps, path.parent)
     elif target.loader.settings and (path := given if given.is_file() else given / usual_name(target)).is_file():
-        yield from (_datasets if target.loader.settings == "musubi" else _configured)(path, target, frames)
+        yield from (_datasets if target.loader.settings == "musubi" else _configured)(path, target, asked)
     elif given.is_dir():
-        yield Listing(_found(given, target), target, usual, target.fps, Path())
+        yield Listing._of(_found(given, target), target, usual, target.fps, Path())
     else:
         raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
 
@@ -106,7 +117,7 @@ def _absent(folder: Path) -> Fault:
     return Fault(f"{folder} does not exist, seen from {Path.cwd()}", "finds no videos", "write the absolute path")
 
 
-def _configured(path: Path, target: Target, frames: int | None) -> Iterator[Listing]:
+def _configured(path: Path, target: Target, asked: Lengths | None) -> Iterator[Listing]:
     """The folders of a configuration of ai-toolkit or diffusion-pipe."""
     for found in folders_in(path, target):
         if not isinstance(found, Folder):
@@ -115,10 +126,11 @@ def _configured(path: Path, target: Target, frames: int | None) -> Iterator[List
             yield _faulty(path, target, _absent(found.path))
         else:
             reader = replace(target, loader=found.loader)
-            yield Listing(_found(found.path, reader), reader, frames or found.frames, target.fps, Path(), found.bucket)
+            rows = _found(found.path, reader)
+            yield Listing._of(rows, reader, asked or found.lengths, target.fps, Path(), found.bucket)
 
 
-def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listing]:
+def _datasets(path: Path, target: Target, asked: Lengths | None) -> Iterator[Listing]:
     """The datasets of musubi-tuner's settings. Relative paths in them count from where the trainer is started."""
 
     def faulty(what: str, effect: str, remedy: str) -> Listing:
@@ -154,7 +166,8 @@ def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listin
             yield faulty(f"source_fps is {rate}", AT_START, "write it with a decimal point, such as 24.0")
             continue
         if dataset.get("frame_extraction") == "full":
-            trained = [target.fewest]  # it takes videos of any length
+            most = dataset.get("max_frames")
+            trained = list(any_length(target, most if type(most) is int else _MUSUBI_MAX_FRAMES))
         elif max(trained) == 1:
             yield faulty("target_frames is missing", "trains one frame of each video", f"add {example}")
         elif not all(target.takes(number) for number in trained):
@@ -177,21 +190,22 @@ def _datasets(path: Path, target: Target, frames: int | None) -> Iterator[Listin
         )
         rows = _found(source, target) if folder else listed(source, reader, ".jsonl")
         # From a higher rate, the trainer drops frames.
-        needed = math.ceil(((frames or max(trained)) - 1) * rate / target.fps) + 1
+        needed = tuple(math.ceil((frames - 1) * rate / target.fps) + 1 for frames in asked or sorted(trained))
         root = Path()
         if table and not folder and not target.takes_samples:
             # The versions that have MiniMax-H3 also look beside the list.
             first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
             root = root if Path(str(first.get("video_path"))).exists() else source.parent
-        yield Listing(rows, reader, needed, rate, root)
+        yield Listing._of(rows, reader, needed, rate, root)
 
 
-def exported_frames(folder: Path, trainer: str) -> tuple[int | None, int | None]:
+def exported_frames(folder: Path, trainer: str) -> tuple[int | Lengths | None, int | None]:
     """Frames and rate of an export for ``trainer`` in ``folder``; None if there is none, or if it has the model's rate."""
     try:
         record: Any = json.loads((folder / "export.json").read_bytes())
         if record["trainer"] == trainer:
-            return int(record["frames"]), record.get("fps")
+            frames, shorter = int(record["frames"]), tuple(map(int, record.get("shorter", ())))
+            return (*shorter, frames) if shorter else frames, record.get("fps")
     except (OSError, ValueError, KeyError, TypeError):
         pass  # somebody else's folder
     return None, None

@@ -83,6 +83,8 @@ class Loader:
     """Name of a file in the folder that has the captions of all videos, and displaces their own files."""
     settings: Literal["", "musubi", "ai-toolkit", "diffusion-pipe"] = ""
     """Whose kind of configuration names its folders."""
+    several_lengths: bool = False
+    """Whether it has buckets of frames, so that videos of several lengths are each trained on whole."""
 
 
 AT_START = "stops at its start"
@@ -142,6 +144,7 @@ MUSUBI = Loader(
     videos=frozenset({".mp4", ".webm", ".avi", ".mkv", ".mov", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg"}),
     beside=".txt",
     settings="musubi",
+    several_lengths=True,
 )
 _TWICE = "shows frames twice"
 _PICTURE_ONLY = "trains on its frames alone"
@@ -168,6 +171,7 @@ LTX2 = Loader(
     former_columns={"video": "media_path"},
     mute="leaves it out of a training with audio",
     ignores_start=True,
+    several_lengths=True,
 )
 AI_TOOLKIT = Loader(
     broken="stops, or leaves it out",
@@ -181,6 +185,7 @@ AI_TOOLKIT = Loader(
     images=_STILL,
     hides=True,
     settings="ai-toolkit",
+    several_lengths=True,
 )
 AI_TOOLKIT_AUDIO = replace(
     AI_TOOLKIT, mute=_PICTURE_ONLY, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
@@ -196,6 +201,7 @@ DIFFUSION_PIPE = Loader(
     skips=frozenset({".txt", ".npz", ".json", ".parquet", ".bak", ".db"}),
     all_captions="captions.json",
     settings="diffusion-pipe",
+    several_lengths=True,
 )
 DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=_PICTURE_ONLY, short_sound="adds silence")
 ANY = Loader(
@@ -204,5 +210,6 @@ ANY = Loader(
     short_sound="may lack audio at its end",
     beside=".json",
     subfolders=True,
+    several_lengths=True,
 )
 """For programs that are not known here."""

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, write_lists
 from faceloom.errors import UserError
@@ -33,8 +34,11 @@ def fragment_path(out: Path, part: int) -> Path:
     return out / "outcomes" / f"{part_name(part)}.parquet"
 
 
-def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = False) -> None:
-    """Write the fragment of ``part``, whole or not at all. An export with a model's own sizes is ``sized``."""
+def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = False, several: bool = False) -> None:
+    """Write the fragment of ``part``, whole or not at all.
+
+    An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip.
+    """
     rows = []
     for cut in cuts:
         failure = cut.failure
@@ -48,9 +52,11 @@ def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = Fals
                 "message": failure.message if failure else cut.unfit,
                 "caption": cut.clip.caption,
                 **dict(zip(_SIZE, cut.size or (), strict=False)),
+                "frames": cut.frames,
             }
         )
-    table = pa.Table.from_pylist(rows, pa.schema([*SCHEMA, *((name, pa.int32()) for name in _SIZE if sized)]))
+    numbers = [*_SIZE] * sized + ["frames"] * several
+    table = pa.Table.from_pylist(rows, pa.schema([*SCHEMA, *((name, pa.int32()) for name in numbers)]))
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
     write_table(fragment_path(out, part), with_drivers(table, drivers))
@@ -106,6 +112,13 @@ def exported_sizes(out: Path, parts: Iterable[int]) -> dict[str, tuple[int, int]
     return sizes
 
 
-def write_lists_of(out: Path, target: Target, frames: int, parts: Sequence[int]) -> None:
+def _frames_by_clip(out: Path, parts: Iterable[int]) -> dict[str, int]:
+    """The frames of each exported clip of these parts, by its id, in an export with several lengths."""
+    tables = (read_fragment(out, part).select(["clip_id", "frames"]).drop_null() for part in parts)
+    return {row["clip_id"]: row["frames"] for table in tables for row in table.to_pylist()}
+
+
+def write_lists_of(out: Path, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
     """Write the trainer's lists and settings for the exported clips of these parts."""
-    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts))
+    frames_of = _frames_by_clip(out, parts) if len(parse_frames(frames)) > 1 else None
+    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts), frames_of)

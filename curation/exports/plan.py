@@ -14,9 +14,10 @@ from pydantic import Field
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation.captions.store import caption_texts
-from faceloom.curation.config import recorded_config
+from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
+from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
@@ -50,6 +51,7 @@ class ExportRecord(SealedRecord):
     """The dataset's checksum."""
     trainer: str
     frames: int
+    """Of the longest clips."""
     caption: str
     fps: int | None = Field(None, exclude_if=lambda fps: fps is None)
     """The rate of ``--fps``."""
@@ -66,6 +68,13 @@ class ExportRecord(SealedRecord):
     """Caps, ``--take`` and ``--seed``."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
     """Whether a model that trains on audio also gets listeners, and people who speak at once."""
+    shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
+    """The other lengths that a clip may have, ascending."""
+
+    @property
+    def lengths(self) -> Lengths:
+        """All lengths."""
+        return (*self.shorter, self.frames)
 
     @property
     def target(self) -> Target:
@@ -123,7 +132,7 @@ def prepare(
     dataset: Path,
     out: Path,
     trainer: str,
-    frames: int | None,
+    frames: Frames | None,
     caption: str,
     fps: int | None = None,
     pairs: Path | None = None,
@@ -147,10 +156,13 @@ def prepare(
     drivers = Drivers(pairs) if target.paired and pairs is not None else None
     config = recorded_config(base.config)
     crops = crops_of(target, size, framing, config.export)
-    frames = frames_of(trainer, target, frames, config.window.longer_s, window_seconds(config))
+    lengths = _lengths_in(trainer, target, frames, config, window_seconds(config))
+    if crops is not None:
+        target._refuse_buckets(lengths, crops.sizes)
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
-    record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=frames, caption=caption, fps=fps, where=where)
+    record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)
+    record = record.model_copy(update={"shorter": lengths[:-1], "where": where})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
     if drivers is not None:
@@ -163,7 +175,8 @@ def prepare(
     done = frozenset(part for part in range(base.manifest.blocks) if fragment_path(out, part).is_file())
     chosen, choice = None, None
     if selection is not None:
-        seconds = record.target.written(frames) / record.target.fps
+        # A sample does not say how far it goes on with window.longer_s, so it counts as the longest.
+        seconds = [target.written(each) / target.fps for each in (lengths[-1:] if config.window.longer_s else lengths)]
         choice = select(dataset, base, out, selection, where, seconds, done)
         chosen = choice.parts
     elif where is not None:
@@ -227,7 +240,7 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
     try:
         if losses or not is_whole():
             record.model_copy(update={"complete": False}).write(out / RECORD)
-            remove_losses(out, target, record.frames, parts, losses, unfinished=not is_whole())
+            remove_losses(out, target, record.lengths, parts, losses, unfinished=not is_whole())
         forget_taken_down(dataset, out)
         record.model_copy(update={"dataset": base.checksum, "complete": is_whole()}).write(out / RECORD)
     except OSError as error:
@@ -244,6 +257,25 @@ def refuse_unpaired(trainer: str, target: Target, pairs: Path | None) -> None:
             f"--for {trainer}: this model learns from pairs of videos that show the same motion on different people; "
             "find some with `faceloom pairs`, and pass the file that it writes to --pairs"
         )
+
+
+def _lengths_in(
+    trainer: str, target: Target, frames: Frames | None, config: CurationConfig, window_s: float
+) -> Lengths:
+    """The lengths that ``frames`` names, for a dataset with ``config`` and with windows of ``window_s``.
+
+    By default, those that it was built for if these are several and suit the trainer; or else the longest that fits. Raises
+    :class:`UserError` like :func:`frames_of`, and if the trainer cannot take several.
+    """
+    longer_s, own = config.window.longer_s, config.export.frames
+    if frames and not is_auto(frames):
+        return tuple(frames_of(trainer, target, each, longer_s, window_s) for each in target._lengths_of(frames))
+    asked = target._lengths_of(frames) if frames else ()
+    most = frames_of(trainer, target, None, longer_s, window_s)
+    if asked:
+        return tuple(each for each in asked if each <= most) or (most,)
+    suits = target.loader.several_lengths and config.export.fps == target.fps and all(map(target.takes, own))
+    return own if len(own) > 1 and suits and own[-1] <= target.frames_in(window_seconds(config)) else (most,)
 
 
 def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:
@@ -296,8 +328,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         if before.other_voices != record.other_voices:
             where += " with --other-voices" if before.other_voices else " without --other-voices"
         raise UserError(
-            f"{out} holds another export: {before.frames} frames for {before.trainer}{shape}{where}, or of another "
-            "state of the dataset; choose another --out"
+            f"{out} holds another export: {in_words(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
+            "another state of the dataset; choose another --out"
         )
     return before
 

@@ -57,7 +57,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             self._watch.check()
             if plan.target.black:
                 write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
-            write_lists_of(plan.out, plan.target, plan.record.frames, range(plan.parts))
+            write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
             plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
 
     def name(self, kept: KeptClip) -> str:
@@ -79,7 +79,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
         if self._checksums is not None:
             self._checksums.write(part, cuts)
             self._copied += sum(cut._written.copied for cut in cuts if cut._written)
-        write_fragment(self._plan.out, part, cuts, sized=self._plan.shapes is not None)
+        plan = self._plan
+        write_fragment(plan.out, part, cuts, sized=plan.shapes is not None, several=bool(plan.record.shorter))
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         plan, pool = self._plan, WorkersConfig()
@@ -87,7 +88,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
         earlier = self._checksums and ray.put(self._checksums.earlier)
-        start = partial(worker.remote, *folders, plan.target, plan.record.frames, StorageConfig(), plan.shapes, earlier)
+        start = partial(
+            worker.remote, *folders, plan.target, plan.record.lengths, StorageConfig(), plan.shapes, earlier
+        )
         return self._one_pool(
             "export",
             plan.blocks_left(),

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from faceloom.curation.exports import _recipes, _sizes
+from faceloom.curation.exports._frames import Frames, Lengths, as_option, is_auto, parse_frames
 from faceloom.curation.exports._sizes import Size as Size
 from faceloom.curation.exports.loaders import (
     AI_TOOLKIT,
@@ -57,6 +58,9 @@ MOST_FRAMES = 81
 """The most frames that Wan's models are usually trained on."""
 _LONGEST_S = 9.9
 """Time between the first and the last frame of the longest clip that can be exported."""
+_AUTO_S = 2.6, 5.0
+"""``--frames auto`` begins with the longest clip that fits into the first, since motion and sync need a window of 2.7 s. It
+ends no earlier than the second, so that a shot that is too long for one clip nearly has room for two."""
 _SAMPLE_SIZE = WIDTH, HEIGHT
 
 
@@ -142,6 +146,35 @@ class Target:
             )
         return sizes
 
+    def _lengths_of(self, given: Frames) -> Lengths:
+        """The lengths that ``--frames`` names. ``auto`` is all that the model takes, from about 2.5 s to the usual length.
+
+        A trainer that takes nothing shorter than that gets the longer ones. Raises :class:`UserError` if ``given`` has no
+        lengths, or several that the trainer cannot take together.
+        """
+        if is_auto(given):
+            last = max(self.usual_frames, self.frames_in(_AUTO_S[1] if self.fewest < self.usual_frames else _LONGEST_S))
+            lengths = tuple(each for each in self._numbers(_LONGEST_S) if self.frames_in(_AUTO_S[0]) <= each <= last)
+        else:
+            lengths = parse_frames(given)
+        if (is_auto(given) or len(lengths) > 1) and not self.loader.several_lengths:
+            others = dict.fromkeys(
+                name.partition(":")[0] for name, each in TARGETS.items() if each.loader.several_lengths
+            )
+            raise UserError(
+                f"--frames {as_option(given)}: this trainer has no buckets of frames, and needs one length for all clips; "
+                f"give one, such as {self.usual_frames}, or take another trainer: {', '.join(others)}"
+            )
+        return lengths
+
+    def _refuse_buckets(self, lengths: Lengths, sizes: Collection[Size]) -> None:
+        """Raise :class:`UserError` if the trainer cannot have a bucket for each of ``sizes`` in each of ``lengths``."""
+        if len(lengths) > 1 and self.loader.settings == "diffusion-pipe" and not _recipes.shared_resolution(sizes):
+            raise UserError(
+                f"--size {_sizes.spelled(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "
+                "scale these; give one size, 480p or 720p, or one length"
+            )
+
     def refuse_length(self, frames: int) -> None:
         """Raise :class:`UserError` if the model cannot be trained on so many frames, or if no clip can be so long."""
         numbers = self._numbers(_LONGEST_S)
@@ -156,13 +189,13 @@ class Target:
         are = "are" if nearest[1:] else "is"
         raise UserError(f"--frames {frames}: {why}; the nearest {are} {' and '.join(map(str, nearest))}")
 
-    def printed(self, out: Path, frames: int, sizes: Collection[Size]) -> str:
+    def printed(self, out: Path, frames: int | Lengths, sizes: Collection[Size]) -> str:
         """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
-        text = self.arguments
+        text, lengths = self.arguments, parse_frames(frames)
         if self.size_arguments and not self._as_samples(sizes):
-            own = self.size_arguments(self._contents(out, frames, sizes))
+            own = self.size_arguments(self._contents(out, lengths, sizes))
             text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
-        return text.format(out=shlex.quote(str(out.absolute())), frames=frames)
+        return text.format(out=shlex.quote(str(out.absolute())), frames=lengths[-1])
 
     def notes(self, out: Path, sizes: Collection[Size]) -> list[str]:
         """What the user must do besides passing the :meth:`printed` arguments."""
@@ -183,12 +216,12 @@ class Target:
     def _as_samples(self, sizes: Collection[Size]) -> bool:
         return self.takes_samples and set(sizes) <= {_SAMPLE_SIZE}
 
-    def _contents(self, out: Path, frames: int, sizes: Collection[Size]) -> _recipes.Contents:
+    def _contents(self, out: Path, lengths: Lengths, sizes: Collection[Size]) -> _recipes.Contents:
         # An export without clips still gets valid files.
         present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
         family = _sizes.family(present, self.sizes) or present
         return _recipes.Contents(
-            out.absolute(), out.absolute() / self.folder, frames, self.fps, present, family, self.multiple
+            out.absolute(), out.absolute() / self.folder, lengths, self.fps, present, family, self.multiple
         )
 
     @property
@@ -500,14 +533,21 @@ def target_of(trainer: str, fps: int | None) -> Target:
 
 
 def write_lists(
-    out: Path, target: Target, frames: int, clips: Iterable[tuple[str, str]], sizes: Mapping[str, Size] | None = None
+    out: Path,
+    target: Target,
+    frames: int | Lengths,
+    clips: Iterable[tuple[str, str]],
+    sizes: Mapping[str, Size] | None = None,
+    frames_of: Mapping[str, int] | None = None,
 ) -> None:
     """Write the files of the export that name its videos. ``clips`` yields id and prompt of each.
 
-    ``sizes`` has the size of each by its id; without it, all are 720×480. A configuration that the user has edited stays.
+    ``sizes`` has the size of each by its id; without it, all are 720×480. With several lengths, ``frames_of`` has that of
+    each. A configuration that the user has edited stays.
     """
     present: set[Size] = set()
-    by_size: dict[Size, list[tuple[str, str]]] = {}
+    lengths = parse_frames(frames)
+    by_bucket: dict[tuple[Size, int], list[tuple[str, str]]] = {}
 
     def rows() -> Iterator[dict[str, Any]]:
         for clip_id, caption in clips:
@@ -530,16 +570,17 @@ def write_lists(
             stream.write(b"\n" if in_lines else b"\n]\n")
 
         write_atomic(out / target.listing, write)
-    elif sizes:
+    elif sizes or frames_of:
         for clip_id, prompt in clips:
-            by_size.setdefault(sizes[clip_id], []).append((target.file("video", clip_id), prompt))
-        present.update(by_size)
+            bucket = sizes[clip_id] if sizes else _SAMPLE_SIZE, frames_of[clip_id] if frames_of else lengths[-1]
+            by_bucket.setdefault(bucket, []).append((target.file("video", clip_id), prompt))
+        present.update(size for size, _ in by_bucket)
     files: Mapping[str, str] = {}
-    if target.settings is not None and target._as_samples(present):
+    if target.settings is not None and target._as_samples(present) and len(lengths) == 1:
         places = {"videos": _toml(out / target.folder), "cache": _toml(out / "cache")}
-        write_atomic(out / "dataset.toml", target.settings.format(**places, frames=frames).encode())
+        write_atomic(out / "dataset.toml", target.settings.format(**places, frames=lengths[0]).encode())
     elif target.recipe is not None:
-        files = target.recipe(replace(target._contents(out, frames, present), clips=by_size))
+        files = target.recipe(replace(target._contents(out, lengths, present), clips=by_bucket))
     for name, text in files.items():
         # The others only describe the clips, so they must follow them.
         if name in (_recipes.TRAIN_TOML, _recipes.TRAIN_YAML):
@@ -548,7 +589,7 @@ def write_lists(
             write_atomic(out / name, text.encode())
     for path in out.glob(_recipes.MUSUBI_LISTS) if target.recipe is _recipes.musubi else ():
         if path.name not in files:
-            path.unlink()  # the last clip of its size was taken down
+            path.unlink()  # the last clip of its bucket was taken down
 
 
 def _toml(path: Path) -> str:

@@ -56,6 +56,9 @@ class SoundConfig(Measure):
     use 3."""
     fix_sync: bool = False
     """Whether the audio of a sample is shifted if the lips are out of sync."""
+    max_unfixed_ms: float | None = Field(None, gt=0, exclude_if=lambda most: most is None)
+    """With ``fix_sync``: a larger offset, in ms, is fixed even if ``sync_gain`` is below 0.3, so that none that was measured
+    stays in a sample."""
     sync_fit: str | None = None
     """A file that ``faceloom calibrate --sync`` has made from your own footage, to compare lips and audio with. All workers
     must be able to read it."""
@@ -97,6 +100,7 @@ class SoundConfig(Measure):
         "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "own_turns": ("decides which part of the shot is measured", tuple(statistics)),
         "fix_sync": ("shifts the audio of samples, and decides no clip", ()),
+        "max_unfixed_ms": ("decides which offsets are fixed", ()),
     }
 
     @property

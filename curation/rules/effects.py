@@ -194,6 +194,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "windows"),
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
+    Effect(("export.frames", "export.fps"), "measurement", "decides how long windows are", _measured_from("window")),
     Effect(("export.video",), "sample", "decides how exported clips are compressed"),
     Effect(
         ("export.sizes", "export.framing", "export.seconds"),

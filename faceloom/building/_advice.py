@@ -13,6 +13,7 @@ from faceloom.curation._reselect.dataset import can_reselect, reselect_dataset
 from faceloom.curation._stretches import LEFTOVER
 from faceloom.curation._time.words import amount
 from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.exports._frames import AUTO
 from faceloom.curation.exports.targets import target_of
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, rules_under
@@ -44,7 +45,7 @@ _OF_LENGTH = frozenset({LEFTOVER, "too_short", "shot_too_short", "face_lost", "n
 _SHORTER = 0.6
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class _Change:
     words: str
     recipe: Recipe
@@ -71,9 +72,10 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
 
     least_s, recipe = _LEAST_SHARE * result.seconds_in, recipe_of(request.dataset, config)
     recipe = replace(recipe, measures=request.measures or recipe.measures)
-    possible = [*_looser(recipe, config, steps), *_shorter(recipe, config)]
-    promising = [each for each in possible if lost_s(each) > least_s]
-    if not (tried := sorted(promising, key=lost_s, reverse=True)[:_TRIED]):
+    auto = list(_auto(recipe, config))
+    possible = [*_looser(recipe, config, steps), *(() if auto else _shorter(recipe, config))]
+    promising = sorted((each for each in possible if lost_s(each) > least_s), key=lost_s, reverse=True)
+    if result.seconds_in - result.seconds_out <= least_s or not (tried := [*auto, *promising][:_TRIED]):
         return
     found = reselect_dataset(request.dataset, [each.question for each in tried], _MOST_S)
     if not found.outlooks[0].seconds:
@@ -82,8 +84,9 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     gains = [
         (scale * each.gain_s, scale * each.open_s, change) for each, change in zip(found.outlooks, tried, strict=True)
     ]
-    # Of what was never analysed, a part at best will pass.
-    best = sorted(gains, key=lambda each: -(each[0] + each[1] / 4))[:_SHOWN]
+    gains = [each for each in gains if each[0] > least_s or (each[1] > least_s and each[0] >= 0)]
+    # Auto comes first, since it lowers no standard. Of what was never analysed, a part at best will pass.
+    best = sorted(gains, key=lambda each: (each[2] not in auto, -(each[0] + each[1] / 4)))[:_SHOWN]
     more = [word for each in request.columns for word in ("--column", each)]
     options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
     more += [word for option, value in options.items() if value for word in (option, str(value))]
@@ -91,9 +94,8 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     for gain_s, open_s, change in best:
         sure = f"about {amount(gain_s, result.seconds_in)} more" if gain_s > least_s else None
         unsure = f"up to {amount(open_s, result.seconds_in)} that was not analysed" if open_s > least_s else None
-        if sure or (unsure and gain_s >= 0):
-            yield f"try:  {change.words} gives {', and '.join(filter(None, [sure, unsure]))}:"
-            yield f"      {second_cut(request.footage, request.out, change.recipe, more)}"
+        yield f"try:  {change.words} gives {', and '.join(filter(None, [sure, unsure]))}:"
+        yield f"      {second_cut(request.footage, request.out, change.recipe, more)}"
 
 
 def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Change]:
@@ -115,9 +117,19 @@ def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Cha
             yield _Change(override, changed(recipe, overrides=[override]), question, frozenset(names))
 
 
+def _auto(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
+    """All the lengths that the trainer takes, if it takes several and the build has others."""
+    if recipe.target is None or not config.export.seconds:
+        return
+    with suppress(UserError):  # the trainer needs one length
+        auto = replace(recipe, frames=AUTO)
+        if (settings := settings_of(auto, config)).export.frames != config.export.frames:
+            yield _Change(f"--frames {AUTO}", auto, Question(settings), _OF_LENGTH)
+
+
 def _shorter(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
     """The longest clips of the same trainer that are much shorter, if that makes the windows shorter."""
-    if recipe.target is None or not config.export.seconds:
+    if recipe.target is None or not config.export.seconds or len(config.export.frames) > 1:
         return
     target = target_of(recipe.target, None)
     for frames in range(round(_SHORTER * config.export.seconds * target.fps), 0, -1):

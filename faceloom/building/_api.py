@@ -29,7 +29,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     config: str | Path | None = None,
     settings: Mapping[str, object] | None = None,
     measures: Sequence[str | Measure | type[Measure]] = (),
-    frames: int | None = None,
+    frames: int | Sequence[int] | str | None = None,
     size: str | None = None,
     framing: str | None = None,
     pairs: str | Path | None = None,
@@ -49,7 +49,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
 
     ``footage`` is a video, a folder, a list of clips or a manifest, local or remote. Without ``target``, the samples have
     landmarks, RAFT flow and SigLIP face tokens. With one, such as ``"musubi"``, clips of ``frames`` frames are exported for
-    that trainer instead, by ``size`` and ``framing`` as in the command; Wan-Animate 2 also needs ``pairs``. ``config`` is a
+    that trainer instead, by ``size`` and ``framing`` as in the command; Wan-Animate 2 also needs ``pairs``. With several
+    ``frames``, such as ``[49, 81]``, or with ``"auto"``, each shot is filled with the longest clips that fit. ``config`` is a
     YAML file or a packaged config, and ``settings`` override it: ``{"motion.max_yaw_deg": 35}``. ``columns`` says what the
     columns of a list mean, as ``--column`` does: ``{"cue": "start", "take_time": "label"}``. ``measures`` are filters of your
     own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.

@@ -11,14 +11,16 @@ from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.building._takedown import Beside
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, _with_own, own_measures, reconfigured
+from faceloom.curation.exports._frames import AUTO, Frames, Lengths, as_option
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.plan import read_record
-from faceloom.curation.exports.targets import target_of
+from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure._loading.own import Own
 from faceloom.errors import UserError
 from faceloom.inputs.settings_yaml import load_yaml
 
 _NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "video.piece_frames")
+_OF_LENGTHS = ("export.frames", "export.fps", "window.min_frames")
 _HINT = "FILE.py:CLASS"
 
 
@@ -37,7 +39,7 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         limits = was.measures.get("speaker", {})
         recipe = Recipe(
             record.trainer,
-            None if record.frames == target.usual_frames else record.frames,
+            _as_asked(record.lengths, target),
             None if was.export.sizes == usual.export.sizes else spelled(was.export.sizes),
             None if was.export.framing == usual.export.framing else was.export.framing,
             other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
@@ -46,10 +48,12 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
     on_cpus = load(CurationConfig, "quick").flow.model_copy(update={"device": was.flow.device})
     whole_flow = was.flow not in (CurationConfig().flow, on_cpus) and was.flow.model != "none"
+    # A build that an earlier version began has the windows of its day, which would undo --frames.
+    not_asked = _NOT_ASKED + _OF_LENGTHS * bool(was.export.seconds and not was.export.frames)
     overrides = [
         f"{key}={_as_typed(value)}"
         for key, value in leaves(values(was)).items()
-        if not key.startswith(_NOT_ASKED)
+        if not key.startswith(not_asked)
         if (value != usual_values.get(key) and not (key.startswith("flow.") and was.flow == on_cpus))
         or (whole_flow and key in ("flow.scale", "flow.iterations"))
     ]
@@ -59,7 +63,7 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
 def changed(
     recipe: Recipe,
     target: str | None = None,
-    frames: int | None = None,
+    frames: Frames | None = None,
     size: str | None = None,
     framing: str | None = None,
     overrides: Sequence[str] = (),
@@ -95,7 +99,8 @@ def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
 def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str] = ()) -> str:
     """The command that builds ``footage`` by ``recipe``, with the analysis of ``build``."""
     words = ["faceloom", "build", str(footage), "--out", "NEW", "--reuse", str(build)]
-    options = {"--for": recipe.target, "--frames": recipe.frames, "--size": recipe.size, "--framing": recipe.framing}
+    frames = as_option(recipe.frames) if recipe.frames else None
+    options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
     for option, value in (options | {"--config": recipe.config}).items():
         words += [] if value is None else [option, str(value)]
     if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in more:
@@ -103,6 +108,13 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
     words += ["--other-voices"] * recipe.other_voices
     words += [word for each in recipe.measures for word in ("--measure", each if isinstance(each, str) else _HINT)]
     return shlex.join([*words, *more, *(word for each in recipe.overrides for word in ("--set", each))])
+
+
+def _as_asked(lengths: Lengths, target: Target) -> Frames | None:
+    """The shortest way to ask for ``lengths``."""
+    if len(lengths) > 1:
+        return AUTO if lengths == target._lengths_of(AUTO) else lengths
+    return None if lengths[0] == target.usual_frames else lengths[0]
 
 
 def _as_typed(value: object) -> str:

@@ -1,6 +1,5 @@
 """The settings of a build: the packaged config ``build``, fitted to a trainer and to the hardware, below the user's own."""
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,10 +8,12 @@ from typing import Any
 from faceloom.building._hardware import Hardware, flow_settings, pool_settings, transcript_settings
 from faceloom.config import _packaged_settings, load, values
 from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
+from faceloom.curation._clip_lengths import own_frames, window_frames
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.exports._audio_rules import audio_limits, has_limits
-from faceloom.curation.exports._shapes import SLACK_S, crops_of
+from faceloom.curation.exports._frames import Frames
+from faceloom.curation.exports._shapes import crops_of
 from faceloom.curation.exports.cutting import later_by
 from faceloom.curation.exports.plan import frames_of
 from faceloom.curation.exports.targets import Target, target_of
@@ -35,7 +36,7 @@ class Recipe:
     """
 
     target: str | None = None
-    frames: int | None = None
+    frames: Frames | None = None
     size: str | None = None
     framing: str | None = None
     other_voices: bool = False
@@ -80,34 +81,38 @@ class Recipe:
         del tree["flow"]  # depends on the hardware
         sound = tree.pop("sound")
         if self.target is not None:
-            return self._for_trainer(self.target, tree)
+            return self._for_trainer(self.target, tree, sound)
         given = self._loaded(tree, {"sound": {"measure": True}})
         if not given.character.each:
             del tree["measures"]  # with one person in the picture, nothing here needs to know who speaks
-        elif given.sound.measure and not has_limits(given.sound):
-            tree["sound"] = sound
+        elif given.sound.measure:
+            tree["sound"] = sound | {"own_turns": False} if has_limits(given.sound) else sound
         return tree
 
-    def _for_trainer(self, name: str, tree: dict[str, Any]) -> dict[str, Any]:
-        """``tree`` with windows as long as the trainer's clips, with its crops, and with the audio that it needs."""
+    def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
+        """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
         target, given = target_of(name, None), self._loaded()
-        frames = self.frames or target.usual_frames
-        target.refuse_length(frames)
-        frames_of(name, target, frames, _LONGEST_S)
-        written, fps = target.written(frames), given.video.fps
-        analysed = math.ceil(((written + later_by(target) - 1) / target.fps + SLACK_S) * fps) + 1
-        # Motion and sync cannot be judged in less time.
-        analysed = max(analysed, given.window.min_frames)
-        export = {"seconds": round(written / target.fps, 4), "video": dict(tree["sample_video"])}
+        lengths, crops = target._lengths_of(self.frames or target.usual_frames), self.crops(target, given.export)
+        for frames in lengths:
+            target.refuse_length(frames)
+            frames_of(name, target, frames, _LONGEST_S)
+        target._refuse_buckets(lengths, crops.sizes)
+        written, fps = [*map(target.written, lengths)], given.video.fps
+        window = {
+            "frames": window_frames(written[-1] + later_by(target), target.fps, fps),
+            "min_frames": own_frames(written[0], target.fps, fps),
+        }
+        export = {"seconds": round(written[-1] / target.fps, 4), "frames": written, "fps": target.fps}
         tree |= {
             "flow": {"model": "none"},
             "face": {"encoder": "none"},
-            "export": values(self.crops(target, given.export)) | export,
+            "export": values(crops) | export | {"video": dict(tree["sample_video"])},
         }
         tree["video"]["max_fps"] = fps  # frames that are closer together would make a window too short
-        tree["window"] |= {"frames": analysed, "min_frames": analysed}
+        # Motion and sync cannot be judged in less time.
+        tree["window"] |= {key: max(frames, given.window.min_frames) for key, frames in window.items()}
         if target.hears:
-            tree["sound"] = {"required": True, "own_turns": True, **audio_limits(given.sound)}
+            tree["sound"] = sound | {"required": True, **audio_limits(self._loaded({"sound": sound}).sound)}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(SPEAKER_RULES)
         if target.speech is not None:

@@ -7,10 +7,11 @@ from typing import Any
 
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
+from faceloom.curation.exports._frames import Frames, Lengths
 from faceloom.curation.exports._shapes import window_seconds
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.folders import exported_frames
-from faceloom.curation.exports.plan import RECORD, ExportRecord, frames_of, read_record, refuse_unpaired
+from faceloom.curation.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
@@ -25,7 +26,7 @@ from faceloom.storage.location import is_remote
 class ExportOptions:
     """``--frames``, ``--size``, ``--framing`` and the selection of a build's export."""
 
-    frames: int
+    frames: Lengths
     size: str | None
     framing: str | None
     selection: Selection | None = None
@@ -41,7 +42,7 @@ class Request:
     target: str | None = None
     config: str | None = None
     overrides: Sequence[str] = ()
-    frames: int | None = None
+    frames: Frames | None = None
     pairs: Path | None = None
     address: str | None = None
     columns: Sequence[str] = ()
@@ -105,16 +106,15 @@ class Request:
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window
             seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
-        wanted = self.frames or (before and before.frames) or None
-        frames = frames_of(
-            self.target, target, wanted, config.window.longer_s, window_seconds(config) if wanted else seconds
-        )
+        wanted = self.frames or (before and before.lengths) or None
+        frames = _lengths_in(self.target, target, wanted, config, window_seconds(config) if wanted else seconds)
         crops = self.recipe.crops(target, (before and before.crops) or config.export)
+        target._refuse_buckets(frames, crops.sizes)
         if before is not None and before.crops is None and not (self.size or self.framing):
             options = ExportOptions(frames, None, None)
         else:
             options = ExportOptions(frames, spelled(crops.sizes), crops.framing)
-        same = before is not None and (before.frames, before.crops) == (frames, crops if options.size else None)
+        same = before is not None and (before.lengths, before.crops) == (frames, crops if options.size else None)
         if not same and (names := file_names(self.export)):
             holds = "an export for another trainer, length or size" if RECORD in names else "other files"
             raise UserError(f"{self.export} holds {holds}; move it away, or choose another --out")
@@ -122,7 +122,7 @@ class Request:
             had = f"with {before.selection}" if before.selection else "without caps or --take"
             raise UserError(f"{self.export} holds an export {had}; move it away, or choose another --out")
         if selection := before.selection if before else self.selection:
-            selection.refuse_shorter(target.written(frames) / target.fps)
+            selection.refuse_shorter(target.written(frames[-1]) / target.fps)
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
 
     def _other_voices(self, target: Target, config: CurationConfig, before: ExportRecord | None) -> bool:

@@ -27,6 +27,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports import plan as exports
 from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import read_outcomes
 from faceloom.curation.exports.run import ExportRunner
@@ -115,7 +116,9 @@ class Build:
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
             shape += f"; {options.selection}" if options.selection else ""
-            table.add_row("export", Text(f"{request.export}: {options.frames} frames for {request.target}{shape}"))
+            table.add_row(
+                "export", Text(f"{request.export}: {in_words(options.frames)} frames for {request.target}{shape}")
+            )
         if self._transcripts is not None:
             table.add_row("words", "samples without a transcript get one")
         self._console.print(table)

@@ -87,8 +87,13 @@ Trainer = Annotated[
     ),
 ]
 Frames = Annotated[
-    int | None,
-    typer.Option("--frames", min=1, help="With --for: frames to train on. Default: the model's usual number."),
+    str | None,
+    typer.Option(
+        "--frames",
+        metavar="N",
+        help="With --for: frames to train on. With several, such as 49,81, or with auto, each shot is filled with the "
+        "longest clips that fit. Default: the model's usual number.",
+    ),
 ]
 Pairs = Annotated[
     Path | None,

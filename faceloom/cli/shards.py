@@ -200,11 +200,12 @@ def shards_export(
         ),
     ] = False,
     frames: Annotated[
-        int | None,
+        str | None,
         typer.Option(
-            min=1,
-            help="Frames to train on. Shorter clips are left out. Default: as many as fit into a whole sample; with --check, "
-            "as many as the folder was exported for, or the model usually takes.",
+            metavar="N",
+            help="Frames to train on. Shorter clips are left out. With several, such as 49,81, or with auto, each clip "
+            "has the most that fit. Default: those that the dataset was built for, or as many as fit into a whole sample; "
+            "with --check, as many as the folder was exported for, or the model usually takes.",
         ),
     ] = None,
     fps: Annotated[
@@ -289,17 +290,16 @@ def shards_export(
         console.print(line, highlight=False, soft_wrap=True)
 
 
-def _check(given: Path, trainer: str, frames: int | None, fps: int | None, as_json: bool, headers_only: bool) -> None:
+def _check(given: Path, trainer: str, frames: str | None, fps: int | None, as_json: bool, headers_only: bool) -> None:
     from faceloom.curation.exports.check import check, wants_decord
     from faceloom.curation.exports.display import tell_faults
     from faceloom.curation.exports.folders import exported_frames
     from faceloom.curation.exports.targets import target_of
 
     exported = exported_frames(given if given.is_dir() else given.parent, trainer)
-    frames, fps = frames or exported[0], fps or exported[1]
-    target = target_of(trainer, fps)
+    target, trained = target_of(trainer, fps or exported[1]), frames or exported[0]
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
-    faulty, valid = tell_faults(check(given, target, frames, decord=decord), typer.echo, as_json=as_json)
+    faulty, valid = tell_faults(check(given, target, trained, decord=decord), typer.echo, as_json=as_json)
     if faulty:
         raise CheckFailed(f"{given}: {faulty} invalid, {valid} valid")
     if not as_json:

@@ -20,6 +20,20 @@ def test_a_build_takes_every_second_of_everybody_in_pieces(target):
     assert "speaker" in config.measures
 
 
+@pytest.mark.parametrize("target", [None, "ltx2"])
+def test_a_build_fixes_every_offset_that_it_would_otherwise_reject(target):
+    fixing, rejecting = (Recipe(target, overrides=each).settings().sound for each in ([], ["sound.fix_sync=false"]))
+    assert (fixing.fix_sync, fixing.max_offset_ms, fixing.max_unfixed_ms) == (True, None, 120)
+    assert rejecting.max_offset_ms == (target and 120)
+    assert Recipe(target, overrides=["sound.min_speech_share=0.5"]).settings().sound.fix_sync
+
+
+def test_frames_are_the_same_however_they_are_written():
+    assert Recipe("musubi", 49).settings() == Recipe("musubi", "49").settings() == Recipe("musubi", [49]).settings()
+    assert Recipe("musubi", [81, 49, 81]).settings() == Recipe("musubi", "49, 81").settings()
+    assert Recipe("ltx2", "auto").settings().export.frames == tuple(range(57, 122, 8))
+
+
 def test_an_export_is_encoded_like_the_samples():
     config = Recipe("musubi").settings()
     assert config.export.video == config.sample_video != CurationConfig().sample_video
@@ -60,7 +74,7 @@ def printed(run, monkeypatch):
 
 
 def test_what_settings_prints_makes_curate_a_build(printed):
-    options = {"frames": 49, "size": "720p", "framing": "upper", "config": "cpu"}
+    options = {"frames": "49,97", "size": "720p", "framing": "upper", "config": "cpu"}
     lines = printed("--for", "ltx2", "--set", "motion.max_yaw_deg=20", *(f"--{k}={v}" for k, v in options.items()))
     assert {"motion.max_yaw_deg=20.0", "export.framing=upper", "measures.speaker.max_overlap_s=0.7"} <= {*lines}
     built = Recipe("ltx2", overrides=["motion.max_yaw_deg=20"], **options).settings(CPUS)

@@ -81,6 +81,12 @@ def here(tmp_path, monkeypatch):
         (["a.mp4", "--for", "musubi", "--frames", "80"], "4n + 1 frames; the nearest are 77 and 81"),
         (["a.mp4", "--for", "nemo:wan-animate2"], "--pairs"),
         (["a.mp4", "--frames", "81"], "--for"),
+        (["a.mp4", "--for", "musubi", "--frames", "49,80"], "the nearest are 77 and 81"),
+        (["a.mp4", "--for", "musubi", "--frames", "0"], "such as 49,81, or auto"),
+        (["a.mp4", "--for", "musubi", "--frames", "49,auto"], "such as 49,81, or auto"),
+        (["a.mp4", "--for", "nemo", "--frames", "auto"], "no buckets of frames"),
+        (["a.mp4", "--for", "diffsynth", "--frames", "49,81"], "give one, such as 81"),
+        (["a.mp4", "--for", "diffusion-pipe", "--frames", "auto", "--size", "832x480,256x256"], "one area"),
     ],
 )
 def test_a_mistake_is_one_sentence_and_leaves_nothing(run, here, arguments, told):

@@ -41,7 +41,7 @@ def exported(dataset, target, prompts=()):
 
 
 def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):
-    dataset = built(tmp_path)
+    dataset = built(tmp_path, "sound.fix_sync=false")
     reasons, told = exported(dataset, "ltx2", ['a person. The person says: "Hi"'])
     assert reasons[0] is None
     assert all(word in reason for word, reason in zip(("little", "still", "match", "sync"), reasons[1:], strict=True))
@@ -53,7 +53,7 @@ def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):
 
 
 def test_audio_that_was_shifted_is_in_sync(tmp_path):
-    reasons, told = exported(built(tmp_path, "sound.fix_sync=true"), "ltx2")
+    reasons, told = exported(built(tmp_path), "ltx2")
     assert [reason is None for reason in reasons] == [True, False, False, False, True]
     assert "not checked" not in told
 
@@ -62,12 +62,12 @@ def test_audio_that_was_shifted_is_in_sync(tmp_path):
     ("setting", "unchecked"),
     [
         ("sound.measure=false", "sync;"),
-        ("sound.min_speech_share=0.05", "sync;"),
+        ("sound.min_speech_share=0.05 sound.fix_sync=false", "sync;"),
         ("character.each=false", "sync or for people who speak at once;"),
     ],
 )
 def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, setting, unchecked):
-    dataset = built(tmp_path, setting)
+    dataset = built(tmp_path, *setting.split())
     reasons, told = exported(dataset, "ltx2", ["a person. No one speaks."])
     assert reasons == [None] * 5
     assert f"not checked for {unchecked}" in told

@@ -251,6 +251,7 @@ def test_a_trainer_that_spreads_frames_over_a_video_needs_their_very_number(tmp_
     ("settings", "frames", "told"),
     [
         ("target_frames = [9]", 9, {}),
+        ("target_frames = [9, 13]", 9, {}),
         ("target_frames = [13]", 9, {"a.mp4": "has 9 frames, not 13", "b.mp4": "has 9 frames, not 13"}),
         ("target_frames = [9]\nsource_fps = 32.0", 17, {}),
         ("target_frames = [9]\nsource_fps = 32.0", 16, {"b.mp4": "has 16 frames, not 17: the trainer leaves it out"}),

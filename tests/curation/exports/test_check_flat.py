@@ -163,6 +163,7 @@ def test_the_configuration_of_ai_toolkit(tmp_path, change, frames, words):
         ("size_buckets = [[96, 64, 5], [64, 96, 8]]", ["has buckets of 8 frames"]),
         ("size_buckets = [[96, 64, 9], [64, 96, 9]]", ["size_buckets are not in the order of their shapes"]),
         ("size_buckets = [[96, 64, 9], [64, 96, 13]]", ["b.mp4: video is 64x96, its bucket 96x64"]),
+        ("size_buckets = [[64, 96, 9], [96, 64, 9], [96, 64, 5]]", ["size_buckets have a shape more than once"]),
         ("frame_buckets = [9]", ["has no resolutions"]),
         ("size_buckets = [[0, 64, 9]]", ["a bucket is empty"]),
         ("size_buckets = [", ["is not a configuration of diffusion-pipe"]),

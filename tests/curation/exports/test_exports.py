@@ -76,11 +76,12 @@ def dataset_of(tmp_path, times=None, *, more=None, clips=None, start=0.4, sound=
 def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None, size=None):
     """What the command does, in this process. Returns the rows of ``outcomes/`` and what is printed."""
     plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size)
-    cutter = ClipCutter(str(dataset), str(out), plan.target, plan.record.frames, StorageConfig(), plan.shapes)
+    cutter = ClipCutter(str(dataset), str(out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes)
     for part, clips in plan.blocks_left():
-        write_fragment(out, part, [cutter.cut(clip)[0] for clip in clips], plan.shapes is not None)
+        cuts = [cutter.cut(clip)[0] for clip in clips]
+        write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter))
     (rows,) = [table.to_pylist() for table in read_outcomes(out, 1)]
-    write_lists_of(out, plan.target, plan.record.frames, [0])
+    write_lists_of(out, plan.target, plan.record.lengths, [0])
     if plan.target.black:
         write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
     return rows, "\n".join(outcome_lines(plan, read_outcomes(out, 1)))

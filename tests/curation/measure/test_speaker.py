@@ -133,12 +133,14 @@ def test_a_voice_off_screen_and_silence(tmp_path, broken):
     assert [broken(window(0, start_s)) for start_s in (1, 8)] == [None, "speaker_listens"]
 
 
-def test_audio_that_is_out_of_sync_is_rejected_but_makes_no_listener(tmp_path, broken):
+def test_audio_that_is_out_of_sync_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
     window = scene(tmp_path, [person(0, (0, 10), delay_ms=400), person(1, (10, 20), delay_ms=400)])
-    assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", "out_of_sync")
+    assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", None)
+    sound = Request(tmp_path, tmp_path, "ltx2").recipe.settings().sound
+    assert Ready(sound.using(TOOLS))(window(0, 3))["sync_offset_ms"] == pytest.approx(400, abs=40)
 
 
-def test_dubbing_is_rejected_but_makes_no_listener(tmp_path, broken):
+def test_dubbing_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
     window = scene(tmp_path, [person(0, mouthing=True)], [person(1, (0, 20))])
     for start_s in (0, 8, 16):
         assert broken(window(0, start_s)) == "voice"

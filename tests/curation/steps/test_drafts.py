@@ -48,6 +48,8 @@ def drafted(tmp_path: Path, statistics: dict[str, float], *overrides: str, gain:
         # These may be errors of measurement.
         ({"sync_offset_ms": 60.0, "sync_gain": 0.5}, ["sound.fix_sync=true"], None),
         ({"sync_offset_ms": 250.0, "sync_gain": 0.2}, ["sound.fix_sync=true"], None),
+        ({"sync_offset_ms": 250.0, "sync_gain": 0.2}, ["sound.fix_sync=true", "sound.max_unfixed_ms=120"], 250),
+        ({"sync_offset_ms": 100.0, "sync_gain": 0.2}, ["sound.fix_sync=true", "sound.max_unfixed_ms=120"], None),
         ({}, ["sound.fix_sync=true"], None),
         ({"sync_offset_ms": 250.0, "sync_gain": 0.5}, ["sound.measure=true"], None),
     ],

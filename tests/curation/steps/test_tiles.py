@@ -1,22 +1,26 @@
 """The tiling of a made-up track, without footage or measures."""
 
 from dataclasses import replace
+from itertools import pairwise
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
+from faceloom.building._recipe import Recipe
 from faceloom.config import load
 from faceloom.curation._analyse.census import Census
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.crop import CropWindow
-from faceloom.curation._select import trial
-from faceloom.curation._select.candidates import FollowedClip, candidates
-from faceloom.curation._select.tiles import tile
+from faceloom.curation._select import tiles, trial
+from faceloom.curation._select.candidates import Candidate, FollowedClip, candidates
+from faceloom.curation._select.tiles import Loss, tile
 from faceloom.curation._vision.character import Cast
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports.targets import TARGETS
+from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.mouth import lip_gap_cm
@@ -91,3 +95,82 @@ def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
         expected = metric_landmarks(centred, *SIZE, CANONICAL)
         np.testing.assert_array_equal(pose, expected.pose)
         np.testing.assert_array_equal(gaps_cm, lip_gap_cm(expected.points))
+
+
+BUCKETS = [name for name, target in TARGETS.items() if target.loader.several_lengths]
+
+
+@pytest.fixture
+def filled(monkeypatch):
+    """The windows of a shot of so many frames. A cheap rule fails in ``faulty`` ones, and a measure in ``measured``."""
+
+    def cheaply(judge, shot, span, brief):
+        if judge.faulty.intersection(range(*span)):
+            return Loss(Rejected("yaw", 60, 45), {})
+        return Candidate(*span, None, None, {})
+
+    def fill(config, frames, faulty=(), measured=()):
+        times_s = 7 + np.arange(frames) / 12
+        record = SimpleNamespace(found=np.ones(frames, bool), frames=lambda _: None)
+        shot = SimpleNamespace(
+            track=SimpleNamespace(record=record, starts=np.zeros(frames, bool)),
+            sampling=Sampling(np.arange(frames), times_s, 12.0, 600.0),
+            clear=record.found,
+            shots=lambda _: [(0, frames)],
+        )
+        made = SimpleNamespace(clip=shot, config=config, statistics={"source_fps": 24.0}, faulty=set(faulty))
+        made.complete, made.spoken = lambda each: each, lambda _: None
+        made.broken = lambda each: Rejected("hand", 1, 0) if set(measured) & {*range(each.start, each.stop)} else None
+        return [(window.start, window.stop) for window in tile(made).windows]
+
+    monkeypatch.setattr(tiles, "_cheaply", cheaply)
+    return fill
+
+
+def exported_frames(windows, config):
+    """The longest length whose last frame is no later than the last of each window."""
+    export = config.export
+    return [max(n for n in export.frames if (n - 1) * 12 <= (stop - start - 1) * export.fps) for start, stop in windows]
+
+
+@pytest.mark.parametrize("trainer", BUCKETS)
+def test_auto_exports_four_fifths_of_clean_shots_of_three_seconds_or_more(filled, trainer):
+    config = Recipe(trainer, "auto").settings()
+    shots = range(63 if trainer == "musubi:h3" else 36, 200)  # that trainer takes nothing under 5.2 s
+    seconds = np.array([sum(exported_frames(filled(config, frames), config)) / config.export.fps for frames in shots])
+    shares = seconds / (np.array(shots) / 12)
+    assert shares.mean() > 0.9
+    assert 0.75 < shares.min() <= shares.max() <= 1
+
+
+@pytest.mark.parametrize(
+    ("frames", "shot", "expected"),
+    [
+        ("49,81", 36, []),
+        ("49,81", 55, [49]),
+        ("49,81", 61, [81]),  # just long enough
+        ("49,81", 76, [49, 49]),
+        ("49,81", 165, [81, 81, 49]),
+        ("auto", 70, [81]),  # two clips would gain too little
+        ("auto", 91, [73, 45]),
+        (81, 60, []),
+        (81, 61, [81]),
+        (81, 123, [81]),
+    ],
+)
+def test_a_shot_is_filled_with_the_longest_clips(filled, frames, shot, expected):
+    config = Recipe("musubi", frames).settings()
+    windows = filled(config, shot)
+    assert exported_frames(windows, config) == expected
+    assert all(one[1] <= other[0] for one, other in pairwise(windows))
+
+
+@pytest.mark.parametrize("kind", ["faulty", "measured"])
+def test_clips_are_as_long_as_a_fault_allows(filled, kind):
+    config = Recipe("musubi", "auto").settings()
+    assert filled(config, 200, **{kind: range(51, 144)}) == [(0, 50), (146, 199)]
+
+
+def test_the_time_before_a_fault_is_shared_like_that_before_a_cut(filled):
+    config = Recipe("musubi", "auto").settings()
+    assert filled(config, 200, faulty=range(91, 200)) == filled(config, 91) == [(0, 56), (56, 91)]
