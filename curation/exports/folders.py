@@ -176,6 +176,8 @@ def _datasets(path: Path, target: Target, asked: Lengths | None) -> Iterator[Lis
                 "rounds it down" if target.most is None else "rounds it down, or stops",
                 f"take {target.lengths}",
             )
+        else:
+            trained = [number for number in trained if number > 1]  # one frame of a video is no use
         if rate < target.fps:
             what = f"source_fps is {rate:g}, less than the model's {target.fps}"
             yield faulty(what, "leaves out every video", f"convert the videos to {target.fps} and delete source_fps")

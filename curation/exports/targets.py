@@ -59,8 +59,8 @@ MOST_FRAMES = 81
 _LONGEST_S = 9.9
 """Time between the first and the last frame of the longest clip that can be exported."""
 _AUTO_S = 2.6, 5.0
-"""``--frames auto`` begins with the longest clip that fits into the first, since motion and sync need a window of 2.7 s. It
-ends no earlier than the second, so that a shot that is too long for one clip nearly has room for two."""
+"""The shortest clip of ``--frames auto``, and its longest unless the usual one is longer. Motion and sync need a window of
+2.7 s, and a shot that is too long for one clip should soon have room for two."""
 _SAMPLE_SIZE = WIDTH, HEIGHT
 
 
@@ -149,12 +149,13 @@ class Target:
     def _lengths_of(self, given: Frames) -> Lengths:
         """The lengths that ``--frames`` names. ``auto`` is all that the model takes, from about 2.5 s to the usual length.
 
-        A trainer that takes nothing shorter than that gets the longer ones. Raises :class:`UserError` if ``given`` has no
+        A trainer that takes no short ones gets the longer ones. Raises :class:`UserError` if ``given`` has no
         lengths, or several that the trainer cannot take together.
         """
         if is_auto(given):
-            last = max(self.usual_frames, self.frames_in(_AUTO_S[1] if self.fewest < self.usual_frames else _LONGEST_S))
-            lengths = tuple(each for each in self._numbers(_LONGEST_S) if self.frames_in(_AUTO_S[0]) <= each <= last)
+            first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
+            last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
+            lengths = tuple(each for each in self._numbers(_LONGEST_S) if first <= each <= last)
         else:
             lengths = parse_frames(given)
         if (is_auto(given) or len(lengths) > 1) and not self.loader.several_lengths:

@@ -10,6 +10,9 @@ from faceloom.building import _advice
 from faceloom.building._changes import recipe_of, second_cut
 from faceloom.building._hardware import Hardware
 from faceloom.building._recipe import Recipe
+from faceloom.building._request import Request
+from faceloom.curation._reselect.dataset import Reselected
+from faceloom.curation._reselect.outlook import Outlook
 from faceloom.curation.config import recorded_config
 
 CPUS = Hardware([{"CPU": 2}])
@@ -37,6 +40,28 @@ def test_the_printed_command_gives_the_settings_of_the_build(overrides):
     assert set(words[7::2]) <= {"--set"}
     assert bool(words[7:]) == bool(overrides)
     assert recorded(Recipe(overrides=words[8::2])).model_dump() == was.model_dump()
+
+
+@pytest.mark.parametrize(
+    ("target", "frames", "tried"),
+    [
+        ("musubi", None, ["--frames auto", "motion"]),
+        ("musubi", "auto", ["motion"]),
+        ("nemo", None, ["motion", "--frames 49"]),
+    ],
+)
+def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monkeypatch, target, frames, tried):
+    def reselected(_, questions, most_s):
+        return Reselected([Outlook(100, seconds_after=30 if each.rules else 20) for each in questions], 1, 1)
+
+    request = Request(Path("talks"), Path("old"), target, frames=frames)
+    monkeypatch.setattr(_advice, "recipe_of", lambda *_: request.recipe)
+    monkeypatch.setattr(_advice, "reselect_dataset", reselected)
+    lost = [SimpleNamespace(name=name, seconds=50) for name in ("yaw", "shot_too_short")]
+    result = SimpleNamespace(seconds_in=100, seconds_out=0, reasons=lost)
+    lines = list(_advice._best(request, request.recipe.settings(), result, 1))
+    assert all(line.startswith(f"try:  {words}") for line, words in zip(lines[::2], tried, strict=True))
+    assert ("--frames auto" in lines[1]) == (target == "musubi")
 
 
 def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
