@@ -21,7 +21,7 @@ class EditConfig(Section):
 
     find: bool = False
     """Whether every frame of the source is searched for jump cuts, flashes, wipes and zoom transitions."""
-    min_jump: float = Field(0.32, gt=0)
+    min_jump: float = Field(0.3, gt=0)
     """Minimum jump of head and body at a jump cut: by how much their sudden change exceeds any in the 0.2 s before and
     after, as the mean logarithm of that factor. Captions that change do not count."""
     min_burst: float = Field(6.0, gt=0)
@@ -36,6 +36,8 @@ _BODY_OVER_HEAD = 1.5  # if the head stays, what changes in front of the body is
 _NEAR_S, _LEAST_NEAR = 0.2, 6
 """What a frame is compared with on each side. Frames that a change of the rate has dropped or repeated recur within that."""
 _NOISE = 0.6  # levels
+_REFRESH, _MOST_REFRESH = 1.5, 3.0
+"""A key frame of a thin stream changes all cells a little: up to this multiple of their lower quartile, and these levels."""
 _USUAL_S = 2.0
 _TAIL = 0.3  # a transition lasts for as long as it has this share of the least change
 _BLOCK = 1024  # frames at a time, because an hour of them is large as float32
@@ -91,7 +93,10 @@ def excess(changes: Changes) -> Iterator[tuple[slice, np.ndarray]]:
         first = max(0, start - near)
         surprise = changes.surprise[first : start + _BLOCK + near]
         around = np.asarray(cv2.dilate(surprise.reshape(len(surprise), -1), others)).reshape(surprise.shape)
-        found = np.log(np.maximum((levels(surprise) + _NOISE) / (levels(around) + _NOISE), 1))
+        everywhere = np.minimum(
+            _REFRESH * levels(np.quantile(surprise, 0.25, axis=(1, 2), keepdims=True)), _MOST_REFRESH
+        )
+        found = np.log(np.maximum((levels(surprise) + _NOISE) / (np.maximum(levels(around), everywhere) + _NOISE), 1))
         yield slice(start, start + _BLOCK), found[start - first :][:_BLOCK]
 
 

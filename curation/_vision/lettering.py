@@ -62,8 +62,7 @@ def follow_lettering(
                 staying.append(known.box)
         for line in finder(picture, _MIN_SCORE):
             box = Box(*(np.concatenate([line.corners.min(axis=0), line.corners.max(axis=0)]) / scale).tolist())
-            in_face = any(face.holds(box.centre) and box.width < face.width for face in present)
-            if in_face or any(box.iou(other) > 0.6 for other in staying):
+            if any(_is_part_of(face, box) for face in present) or any(box.iou(other) > 0.6 for other in staying):
                 continue
             flat, ground = _ground(picture, box, scale)
             new = Lettering(box, ground, look, look, line.score >= _CERTAIN, _is_level(line), flat)
@@ -72,6 +71,12 @@ def follow_lettering(
             found.append(new)
         before = grey
     return found
+
+
+def _is_part_of(face: Box, box: Box) -> bool:
+    """The network takes eyes, teeth and whole faces for text. A caption across a face is wide and low."""
+    is_tall = box.height > 0.5 * face.height
+    return (face.holds(box.centre) and (box.width < face.width or is_tall)) or (is_tall and box.iou(face) > 0.2)
 
 
 def _is_level(line: Line) -> bool:

@@ -92,7 +92,8 @@ class Recipe:
     def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
         target, given = target_of(name, None), self._loaded()
-        lengths, crops = target._lengths_of(self.frames or target.usual_frames), self.crops(target, self._loaded({"export": tree["export"]}).export)
+        lengths = target._lengths_of(self.frames or target.usual_frames)
+        crops = self.crops(target, self._loaded({"export": tree["export"]}).export)
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _LONGEST_S)

@@ -14,7 +14,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.landmarker import Box
-from tests import videos
+from tests import fetched, videos
 
 FPS, WIDTH, HEIGHT = 30, 640, 360
 LEFT, TOP = 146, 40
@@ -97,6 +97,12 @@ def test_no_window_spans_a_jump_cut(select, talk):
     cut = np.concatenate([talk[:25], talk[48:]])
     assert any(first < 25 <= last for first, last in spans(select(cut, "edits.find=false")))
     assert [first >= 25 for first, _ in spans(select(cut))] == [True, True]
+
+
+def test_a_key_frame_of_a_thin_stream_is_no_cut(select):
+    """Frame 60 of this video is a key frame, and all of the picture flickers there."""
+    frames = fetched.frames("demo/two_men.mp4")[48:100, :144, 124:]
+    assert not select(frames, "character.min_face_px=36").lane.followed.track.starts.any()
 
 
 def flash(frame, share):
