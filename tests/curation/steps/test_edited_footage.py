@@ -102,7 +102,7 @@ def test_no_window_spans_a_jump_cut(select, talk):
 def test_a_key_frame_of_a_thin_stream_is_no_cut(select):
     """Frame 60 of this video is a key frame, and all of the picture flickers there."""
     frames = fetched.frames("demo/two_men.mp4")[48:100, :144, 124:]
-    assert not select(frames, "character.min_face_px=36").lane.followed.track.starts.any()
+    assert not select(frames, "character.min_face_px=36", "crop.max_upscale=6").lane.followed.track.starts.any()
 
 
 def flash(frame, share):
