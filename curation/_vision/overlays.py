@@ -37,6 +37,7 @@ _PICTURE_CELLS, _PICTURE_LEVELS = 6, 16.0  # the least of a pop that is no text
 _RESTING_S, _REST_LEVELS = 0.4, 1.0
 _SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
 _CENTRED = 0.02  # of the frame's width
+_CORNER = (0.28, 0.35)  # from the middle of the frame, as shares of its width and height
 _MARGIN = 0.3  # of a line's height, for its outline and shadow
 
 
@@ -84,7 +85,9 @@ def overlays_of(
             box = Box(row.x0, line.ground.y0, row.x1, line.ground.y1)
             found.sure.append(TimedBox(_with_margin(box, line), t0_s, t1_s))
         elif pinned:
-            drawn = line.level and (line.flat or _is_centred(line.box, changes.size))
+            drawn = line.level and (
+                line.flat or _is_centred(line.box, changes.size) or _in_corner(line.box, changes.size)
+            )
             sure = line.certain and (drawn or np.mean(np.logical_and(line.pinned, line.behind)) >= 0.5)
             (found.sure if sure else found.doubtful).append(TimedBox(_with_margin(line.ground, line), t0_s, t1_s))
     return found
@@ -161,6 +164,10 @@ def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
 
 def _is_centred(box: Box, size: tuple[int, int]) -> bool:
     return abs(box.centre[0] / size[0] - 0.5) <= _CENTRED
+
+
+def _in_corner(box: Box, size: tuple[int, int]) -> bool:
+    return bool((np.abs(np.divide(box.centre, size) - 0.5) >= _CORNER).all())
 
 
 def _shares_row(line: Lettering, captions: Sequence[Lettering]) -> bool:
