@@ -38,7 +38,7 @@ _RESTING_S, _REST_LEVELS = 0.4, 1.0
 _SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
 _CENTRED = 0.02  # of the frame's width
 _CORNER = (0.28, 0.35)  # from the middle of the frame, as shares of its width and height
-_MARGIN = 0.3  # of a line's height, for its outline and shadow
+_MARGIN, _EMBLEM = 0.3, 2.5  # in heights of a line: for its outline and shadow, and for a picture beside it
 
 
 class Overlays(NamedTuple):
@@ -90,6 +90,8 @@ def overlays_of(
             )
             sure = line.certain and (drawn or np.mean(np.logical_and(line.pinned, line.behind)) >= 0.5)
             (found.sure if sure else found.doubtful).append(TimedBox(_with_margin(line.ground, line), t0_s, t1_s))
+            if _in_corner(line.box, changes.size):  # a logo often has an emblem beside its letters
+                found.doubtful.append(TimedBox(_with_margin(line.ground, line, _EMBLEM), t0_s, t1_s))
     return found
 
 
@@ -180,6 +182,6 @@ def _in_one_row(box: Box, other: Box) -> bool:
     return shared >= 0.6 * max(box.height, other.height) and box.x0 < other.x1 and other.x0 < box.x1
 
 
-def _with_margin(box: Box, line: Lettering) -> Box:
-    margin = _MARGIN * min(line.box.height, line.box.width)
-    return Box(box.x0 - margin, box.y0 - margin, box.x1 + margin, box.y1 + margin)
+def _with_margin(box: Box, line: Lettering, beside: float = _MARGIN) -> Box:
+    across, down = np.multiply((beside, _MARGIN), min(line.box.height, line.box.width)).tolist()
+    return Box(box.x0 - across, box.y0 - down, box.x1 + across, box.y1 + down)
