@@ -22,7 +22,7 @@ DEBIAN_PACKAGES := libgl1 libglib2.0-0
 TESTS_PACKAGES := libegl1 libgles2
 
 # The tests of the audit page need one of these browsers.
-BROWSERS := chromium chromium-browser google-chrome
+BROWSERS := chromium-headless-shell chromium chromium-browser google-chrome
 
 SLURM_PROGRAMS := munged slurmctld slurmd sbatch
 
@@ -59,10 +59,10 @@ browser:
 	@for name in $(BROWSERS); do command -v $$name >/dev/null && exit 0; done; \
 	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
 	  apt-get update -q && \
-	  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-upgrade --no-install-recommends chromium; \
+	  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-upgrade --no-install-recommends chromium-headless-shell; \
 	else \
 	  echo "The tests of the audit page need one of these: $(BROWSERS)"; \
-	  echo "On Debian: sudo apt-get install chromium"; \
+	  echo "On Debian: sudo apt-get install chromium-headless-shell"; \
 	  exit 1; \
 	fi
 

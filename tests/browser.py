@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
 
+# The shell is the same engine. The full browser also draws its own toolbar for each new profile, without showing it.
+_BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 _FLAGS = [
     *("--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"),
     *("--disable-component-update", "--disable-sync"),
@@ -22,9 +24,9 @@ _PATIENCE_S = 180.0
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """The browser; a test that needs it fails with the command that installs it."""
-    found = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+    found = next(filter(None, map(shutil.which, _BROWSERS)), None)
     if found is None:
-        pytest.fail("this test needs Chromium; on Debian: sudo apt-get install chromium")
+        pytest.fail("this test needs Chromium; on Debian: sudo apt-get install chromium-headless-shell")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=found, args=_FLAGS)
         yield browser

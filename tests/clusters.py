@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from unittest.mock import DEFAULT, patch
 
 import pytest
@@ -10,6 +11,7 @@ from ray._private import ray_constants
 from ray._private.node import Node
 from ray.cluster_utils import Cluster
 
+from faceloom.runtime import _lean_node
 from faceloom.runtime._slow_start import patient
 from tests import STARTUP
 
@@ -38,12 +40,13 @@ def lean() -> Iterator[None]:
 
 
 def add_node(cluster: Cluster, cpus: float, **more: object) -> object:
-    """Add a node to ``cluster``, as patiently as the product starts its own. The first one is the head."""
+    """Add a node to ``cluster``, as patiently and as lean as the product starts its own. The first one is the head."""
     if cluster.head_node is None:
         more["_system_config"] = _QUIET | more.get("_system_config", {})
     for _ in range(4):
         try:
-            with patient(), lean(), patch.dict(os.environ, REPORTER_UPDATE_INTERVAL_MS="3600000"):
+            quiet = patch.dict(os.environ, REPORTER_UPDATE_INTERVAL_MS="3600000")
+            with patient(), lean(), _lean_node.lean({}, Path.cwd()), quiet:
                 return cluster.add_node(num_cpus=cpus, object_store_memory=_STORE, **more)
         except Exception as error:
             if "timed out during startup" not in str(error):

@@ -4,6 +4,7 @@ import gc
 import os
 import runpy
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -67,6 +68,15 @@ def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
         ray.shutdown()
     if request.path.parent.name != "e2e":  # there, the next file needs one, too
         stop_clusters()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _networks(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Most tests show MediaPipe the same few clips. Its own tests, and those that compare whole runs, get no help."""
+    from tests.remembering import remembering
+
+    with nullcontext() if request.path.parent.name in ("landmarks", "e2e") else remembering():
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -28,7 +28,7 @@ CHEAP_SETTINGS = (
 )
 # No network of torch at all, which takes longer to import than a clip takes to decide.
 BARE = ("--set", "flow.model=none", "--set", "face.encoder=none")
-CHEAP_DEMO = ("flow.model=raft-small", "flow.scale=0.25", "flow.iterations=2", "flow.every=4")
+CHEAP_DEMO = ("flow.model=raft-small", "flow.scale=0.25", "flow.iterations=2", "flow.every=4", "window.most=3")
 # For faces that are as small as those of the tests' footage. The talking man also tilts his head.
 SMALL_FACES = ("character.min_face_px=36", "crop.max_upscale=6", "motion.max_roll_deg=35")
 _SHORT_DEMO = (
@@ -101,7 +101,7 @@ def curate(manifest: Path, out: Path, *more: str) -> subprocess.CompletedProcess
 
 
 def short_demo(out: Path) -> tuple[str | Path, ...]:
-    """The arguments of a demo with a cheap flow and next to no training."""
+    """The arguments of a demo with a cheap flow, few samples and next to no training."""
     settings = [argument for setting in _SHORT_DEMO for argument in ("--set", setting)]
     return ("demo", "--out", out, *settings)
 

@@ -28,7 +28,6 @@ from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk_motion import SmirkMotion
 from tests import fetched, videos
 from tests.recordings import piece
-from tests.remembering import remembering
 
 VALID, WIDTH, HEIGHT = 33, 720, 480
 
@@ -70,8 +69,7 @@ def test_the_frames_that_pad_a_sample_play_no_part_in_what_smirk_makes_of_it() -
 
 @pytest.fixture(scope="module")
 def tools(task_file: Path) -> Iterator[FaceTools]:
-    with remembering():
-        tools = FaceTools.load(task_file, config.load(CurationConfig, "demo"))
+    tools = FaceTools.load(task_file, config.load(CurationConfig, "demo"))
     yield tools
     tools.finder.close()
 

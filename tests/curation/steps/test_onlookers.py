@@ -12,7 +12,6 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork
 from tests import videos
 from tests.curation.steps.test_survey import talking
-from tests.remembering import remembering
 
 SETTINGS = ["occlusion.hands=false", "sample_video.preset=ultrafast", "character.min_face_px=90"]
 
@@ -30,8 +29,7 @@ def decide(task_file, man, tmp_path_factory):
     def settings(*more):
         return with_measures(load(CurationConfig, "demo", [*SETTINGS, *more]), ["speaker"])
 
-    with remembering():
-        work = FaceWork(settings())
+    work = FaceWork(settings())
 
     def decide(*more, **fields):
         work._config = settings(*more)

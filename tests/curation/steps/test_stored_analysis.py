@@ -26,7 +26,6 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.shards._format.analysis import BlockAnalysis, write_analysis
 from faceloom.shards.dataset import ledger_path
 from tests import fetched, videos
-from tests.remembering import remembering
 
 FPS, FIRST, FRAMES = 12, 48, 56
 BUILD = [
@@ -64,8 +63,7 @@ def clip(man, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def tools(task_file):
-    with remembering():
-        return FaceTools.load(task_file, settings())
+    return FaceTools.load(task_file, settings())
 
 
 def decide(clip, tools, now, earlier=None, source="one"):

@@ -13,15 +13,13 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.workers import FaceWork
 from tests import videos
-from tests.remembering import remembering
 
 SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
 
 
 @pytest.fixture(scope="module")
 def decide(task_file):
-    with remembering():
-        work = FaceWork(config.load(CurationConfig, "demo", SETTINGS))
+    work = FaceWork(config.load(CurationConfig, "demo", SETTINGS))
 
     def decide(path, *more, **fields):
         work._config = config.load(CurationConfig, "demo", [*SETTINGS, *more])
