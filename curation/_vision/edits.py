@@ -21,11 +21,11 @@ class EditConfig(Section):
 
     find: bool = False
     """Whether every frame of the source is searched for jump cuts, flashes, wipes and zoom transitions."""
-    min_jump: float = Field(0.3, gt=0)
+    min_jump: float = Field(0.32, gt=0)
     """Minimum jump of head and body at a jump cut: by how much their sudden change exceeds any in the 0.2 s before and
     after, as the mean logarithm of that factor. Captions that change do not count."""
-    min_burst: float = Field(6.0, gt=0)
-    """Minimum change of more than half of the picture in a flash or transition, in grey levels per frame at 30 fps."""
+    min_burst: float = Field(5.0, gt=0)
+    """Minimum change of two thirds of the picture in a flash or transition, in grey levels per frame at 30 fps."""
     min_burst_ratio: float = Field(4.0, gt=0)
     """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
 
@@ -38,6 +38,7 @@ _NEAR_S, _LEAST_NEAR = 0.2, 6
 _NOISE = 0.6  # levels
 _REFRESH, _MOST_REFRESH = 1.5, 3.0
 """A key frame of a thin stream changes all cells a little: up to this multiple of their lower quartile, and these levels."""
+_WIPE_S, _WIPE = 0.4, 1.9  # a wipe is a jump that takes this long, and must have this multiple of its score
 _USUAL_S = 2.0
 _TAIL = 0.3  # a transition lasts for as long as it has this share of the least change
 _BLOCK = 1024  # frames at a time, because an hour of them is large as float32
@@ -59,27 +60,36 @@ def find_edits(changes: Changes, times_s: np.ndarray, faces: np.ndarray, picture
     changes = changes.between(times_s[0], times_s[-1])
     following = np.minimum(times_s.searchsorted(changes.times_s), len(times_s) - 1)
     jumps, bursts = np.zeros((2, len(times_s)), bool)
-    jumps[following[jump_scores(changes, faces[following]) >= config.min_jump]] = True
-    bursts[following[_bursts(changes, picture, config)]] = True
+    scores = jump_scores(changes, faces[following])
+    wiped = jump_scores(changes, faces[following], _WIPE_S)
+    within = _bursts(changes, picture, config)
+    for start, stop in runs_of(wiped >= _WIPE * config.min_jump):
+        within[start:stop] |= scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
+    jumps[following[scores >= config.min_jump]] = True
+    bursts[following[within]] = True
     jumps[0] = bursts[0] = False
     return Edits(jumps & ~bursts, bursts)
 
 
-def jump_scores(changes: Changes, faces: np.ndarray) -> np.ndarray:
+def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:
     """For each frame, the measure that ``edits.min_jump`` limits; 0 where ``faces[N, 4]`` is NaN.
 
     Each cell is compared with itself, so a hand that waves does not hide a jump of the head, and a blink is only a few cells.
+    With ``span_s``, the cells may jump at any time within that, one after the other.
     """
     heads, bodies = (faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * reach for reach in (_HEAD, _BODY))
     scores, near = np.zeros(len(faces)), _near(changes)
-    for part, found in excess(changes):
+    span = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
+    for part, sudden in excess(changes):
+        found = np.asarray(cv2.dilate(sudden.reshape(len(sudden), -1), span)).reshape(sudden.shape)
         for at in part.start + np.flatnonzero(np.isfinite(faces[part, 0])):
             head, body = (found[at - part.start][changes.cells(Box(*boxes[at]))].mean() for boxes in (heads, bodies))
             scores[at] = min(body, _BODY_OVER_HEAD * head)
     # With neighbours on one side only, ordinary motion scores up to twice as high.
+    near += len(span) // 2
     scores[: near + 1] /= 2
     scores[near + 1 :][-near:] /= 2
-    scores[:2] /= 2  # and nothing on that side explains it
+    scores[:4] /= 2  # and nothing on that side explains it, or an encoder's first frames
     scores[2:][-1:] /= 2
     return scores
 
@@ -109,7 +119,7 @@ def _bursts(changes: Changes, picture: Region, config: EditConfig) -> np.ndarray
     x, y, width, height = picture
     rows, columns = changes.cells(Box(x, y, x + width, y + height))
     fps = changes.fps or 30.0
-    middle = levels(np.median(changes.change[:, rows, columns], axis=(1, 2))) * max(1.0, fps / 30)
+    middle = levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2))) * max(1.0, fps / 30)
     reach, found = round(_USUAL_S * fps), np.zeros(len(middle), bool)
     for start, stop in runs_of(middle >= _TAIL * config.min_burst):
         for at in start + np.flatnonzero(middle[start:stop] >= config.min_burst):

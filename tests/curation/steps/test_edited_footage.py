@@ -99,6 +99,13 @@ def test_no_window_spans_a_jump_cut(select, talk):
     assert [first >= 25 for first, _ in spans(select(cut))] == [True, True]
 
 
+def test_no_window_spans_a_wipe_to_later_in_the_talk(select, talk):
+    frames = np.concatenate([talk[:25], talk[48:]])
+    for step in range(7):  # from the left, across the man
+        frames[18 + step, :, : 180 + 40 * step] = talk[41 + step, :, : 180 + 40 * step]
+    assert [first > 21 for first, _ in spans(select(frames))] == [True, True]
+
+
 def test_a_key_frame_of_a_thin_stream_is_no_cut(select):
     """Frame 60 of this video is a key frame, and all of the picture flickers there."""
     frames = fetched.frames("demo/two_men.mp4")[48:100, :144, 124:]
