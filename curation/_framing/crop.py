@@ -42,7 +42,7 @@ class CropConfig(Section):
     """Largest share of frames in which more than 15 % of the face's box may be out of frame."""
     min_headroom: float = Field(0.1, exclude_if=lambda room: room == 0.1)
     """With the framing ``auto``: minimum room above the forehead, in heights of the face. Hair takes about 0.3."""
-    max_off_centre: float = Field(0.22, ge=0, exclude_if=lambda share: share == 0.22)
+    max_off_centre: float = Field(0.27, ge=0, exclude_if=lambda share: share == 0.27)
     """With the framing ``auto``: how far the face may be from the middle in 90 % of the frames, as a share of the crop's
     width."""
 

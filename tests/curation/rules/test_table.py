@@ -133,7 +133,7 @@ TABLE = [
     ("passer", {"passer_share": 0.02}, {"passer_share": 0.1}, 0.1, 0.02),
     ("overlay", {"overlay_share": 0.0}, {"overlay_share": 0.01}, 0.01, 0),
     ("head_cut_off", {"headroom": 0.1}, {"headroom": 0.05}, 0.05, 0.1),
-    ("off_centre", {"off_centre": 0.22}, {"off_centre": 0.3}, 0.3, 0.22),
+    ("off_centre", {"off_centre": 0.27}, {"off_centre": 0.3}, 0.3, 0.27),
     ("identity", {"identity_shift_cm": 0.42}, {"identity_shift_cm": 0.43}, 0.43, 0.42),
     ("identity_in_shot", {"shot_identity_shift_cm": 0.42}, {"shot_identity_shift_cm": 0.43}, 0.43, 0.42),
     ("identity_looks", {"identity_similarity": 0.35}, {"identity_similarity": 0.34}, 0.34, 0.35),
