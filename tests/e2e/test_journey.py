@@ -103,7 +103,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert "run this again with --for ltx2" in faceloom(*build).stdout
     assert run("verify", dataset)[0] == 0
 
-    # Only the speakers whose lips are in sync are exported.
+    # Only the speakers are exported, and audio that is late is moved.
     told = faceloom(*for_ltx2).stdout
     assert "transcribing" not in told
     assert committed(done) == done
@@ -111,15 +111,17 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
         samples()[key] for key in (("call.mp4", 0), ("call.mp4", 1), ("alone.mp4", 0), ("late.mp4", 0))
     )
     rows = outcomes(export)
-    assert {clip for clip, row in rows.items() if row["outcome"] == "exported"} == {right, alone}
+    assert {clip for clip, row in rows.items() if row["outcome"] == "exported"} == {right, alone, late}
     assert rows[left]["message"] == LISTENS
-    assert "out of sync" in rows[late]["message"]
+    metas = {name: json.loads(data) for name, data in members(dataset, "base").items() if name.endswith("meta.json")}
+    moved_ms = [metas[f"{clip}.meta.json"].get("audio_moved_ms", 0) for clip in (alone, late)]
+    assert moved_ms == [0, pytest.approx(-400, abs=100)]
     with av.open(export / f"videos/{right}.mp4") as video:
         assert (video.streams.video[0].frames, video.streams.audio[0].rate) == (97, 48_000)
     # This Whisper hears the speech, but knows no words.
     heard = ask(dataset, "SELECT clip_id FROM ledger WHERE transcript_words LIKE '%missed%'").rows
     assert {clip for (clip,) in heard} == {right, alone, late}
-    assert "no words in 2 of 2 prompts" in told
+    assert "no words in 3 of 3 prompts" in told
     assert "not checked" not in told
     # Only by its headers, because half of the frames repeat if footage with 12 per second is exported with 24.
     assert run("export-clips", export, "--for", "ltx2", "--check", "--headers-only")[0] == 0
@@ -143,9 +145,9 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     files, cut = tree(dataset), committed(export.glob("videos/*"))
     code, told, _ = run(*build)
     assert (code, "nothing to do" in told, "lacks some samples" in told) == (0, True, False)
-    assert "1 clip of 97 frames" in run(*for_ltx2)[1]
+    assert "2 clips of 97 frames" in run(*for_ltx2)[1]
     assert (tree(dataset), committed(export.glob("videos/*"))) == (files, cut)
-    assert {path.stem for path in cut} == {alone}
+    assert {path.stem for path in cut} == {alone, late}
     assert traces(out, [right]) == set()
     assert left in (out / "audit.html").read_text()
     assert run("verify", dataset)[0] == 0
