@@ -43,7 +43,7 @@ class Reading:
 
 
 class LineFinder:
-    """The detector alone, which OpenCV 4 runs too. Raises :class:`UserError` that names ``wanted_by`` for a bad file."""
+    """The detector alone. Raises :class:`UserError` that names ``wanted_by`` for a bad file."""
 
     def __init__(self, detector: Path, wanted_by: str) -> None:
         self._detector = read_network(detector, wanted_by)
