@@ -66,8 +66,7 @@ def split_at_edits(clip: FollowedClip, config: EditConfig) -> FollowedClip:
     if clip.changes is None or not config.find:
         return clip
     track = clip.track
-    edits = find_edits(clip.changes, clip.sampling.times_s, clip._per_frame.boxes, clip.census.content, config)
-    found = edits.jumps | edits.bursts
+    found = find_edits(clip.changes, clip.sampling.times_s, clip._per_frame.boxes, clip.census.content, config)
     new = sum(not track.starts[start:stop].any() for start, stop in runs_of(found))
     return replace(clip, track=replace(track, starts=track.starts | found, cuts=track.cuts + new))
 

@@ -215,8 +215,8 @@ def _with_video(
         }
         if reason := other_voice(best.longer.statistics):
             meta["longer"]["other_voice"] = reason
+    whole = best.longer or best
     if config.export.frames:
-        whole = best.longer or best
         last_s = round(float(sampling.times_s[whole.start]) + sampling._span_s(whole.start, whole.stop, probed.fps), 6)
         if last_s > sampling.times_s[whole.stop - 1] + 1e-6:
             meta["last_pts_s"] = last_s
@@ -224,8 +224,7 @@ def _with_video(
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:
             meta["longer"]["framed"] = _framed(best.longer.crop)
-    longest = best.longer or best
-    for name, boxes in (("others_xyxy", longest.others), ("overlays_xyxy", longest._overlays)):
+    for name, boxes in (("others_xyxy", whole.others), ("overlays_xyxy", whole._overlays)):
         if boxes:
             meta[name] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
     if clip.may_show is not None:

@@ -144,7 +144,7 @@ def _window_around(
     if mode == "mix":
         mode = "wide" if _draw(clip_id, "mode") < 0.5 else "portrait"
     left, top, right, bottom = head.x0, head.y0, head.x1, head.y1
-    least = max(1.05 * (bottom - top), 1.05 * (right - left) / _ASPECT, face_height_px / 0.65, barred_below)
+    least = max(_tightest_px(head, face_height_px), barred_below)
     fit = min(height, width / _ASPECT)
     low, high = config.portrait_min_share, config.portrait_max_share
     wanted = face_height_px / (low + (high - low) * _draw(clip_id, "share")) if mode == "portrait" else fit
@@ -166,6 +166,11 @@ def _window_around(
         mode=mode,
         columns=columns,
     )
+
+
+def _tightest_px(head: Box, face_height_px: float) -> float:
+    """The height of the smallest 3:2 crop that holds ``head`` and is not filled by its face."""
+    return max(1.05 * head.height, 1.05 * head.width / _ASPECT, face_height_px / 0.65)
 
 
 def usual_box(boxes: np.ndarray) -> Box:

@@ -7,7 +7,7 @@ from functools import cached_property
 import numpy as np
 
 from faceloom.curation._framing.composition import balanced_px
-from faceloom.curation._framing.crop import _ASPECT, CropConfig, CropWindow, _window_around, head_boxes
+from faceloom.curation._framing.crop import _ASPECT, CropConfig, CropWindow, _tightest_px, _window_around, head_boxes
 from faceloom.curation._framing.export_crop import Subject, free_regions
 from faceloom.curation._vision.spans import _around
 from faceloom.landmarks.landmarker import Box, Face, Region
@@ -94,7 +94,7 @@ def sample_crop(
     """
     place, head = subject.place, subject.place.whole_head
     widest = subject.face_px / min_face_share if min_face_share > 0 else np.inf
-    least = max(HEIGHT / config.max_upscale, 1.05 * head.height, 1.05 * head.width / _ASPECT, subject.face_px / 0.65)
+    least = max(HEIGHT / config.max_upscale, _tightest_px(head, subject.face_px))
 
     def tallest(region: Region) -> float:
         return min(widest, max(least + 4, balanced_px(head, region, _ASPECT))) if balanced else widest

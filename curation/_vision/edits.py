@@ -4,7 +4,6 @@ They need every frame of the source. At twelve a second, a person moves as far b
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 import cv2
 import numpy as np
@@ -44,31 +43,24 @@ _TAIL = 0.3  # a transition lasts for as long as it has this share of the least 
 _BLOCK = 1024  # frames at a time, because an hour of them is large as float32
 
 
-@dataclass(frozen=True)
-class Edits:
-    """Of T analysed frames: ``jumps[T]`` follow a jump cut, and ``bursts[T]`` follow frames of a flash or transition."""
-
-    jumps: np.ndarray
-    bursts: np.ndarray
-
-
-def find_edits(changes: Changes, times_s: np.ndarray, faces: np.ndarray, picture: Region, config: EditConfig) -> Edits:
-    """The edits in front of each analysed frame at ``times_s[T]``.
+def find_edits(
+    changes: Changes, times_s: np.ndarray, faces: np.ndarray, picture: Region, config: EditConfig
+) -> np.ndarray:
+    """Which analysed frames at ``times_s[T]`` follow a jump cut, or a frame of a flash or transition; bool ``[T]``.
 
     ``faces[T, 4]`` are the boxes of a face (x0, y0, x1, y1; NaN without it) in the ``picture``, both in source px.
     """
     changes = changes.between(times_s[0], times_s[-1])
     following = np.minimum(times_s.searchsorted(changes.times_s), len(times_s) - 1)
-    jumps, bursts = np.zeros((2, len(times_s)), bool)
     scores = jump_scores(changes, faces[following])
     wiped = jump_scores(changes, faces[following], _WIPE_S)
     within = _bursts(changes, picture, config)
     for start, stop in runs_of(wiped >= _WIPE * config.min_jump):
         within[start:stop] |= scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
-    jumps[following[scores >= config.min_jump]] = True
-    bursts[following[within]] = True
-    jumps[0] = bursts[0] = False
-    return Edits(jumps & ~bursts, bursts)
+    found = np.zeros(len(times_s), bool)
+    found[following[within | (scores >= config.min_jump)]] = True
+    found[0] = False
+    return found
 
 
 def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:

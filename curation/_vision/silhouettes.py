@@ -12,6 +12,7 @@ import numpy as np
 
 from faceloom.curation._vision.character import CharacterConfig
 from faceloom.curation._vision.spans import _around, runs_of
+from faceloom.curation._vision.timed_boxes import around
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.litert import load
 from faceloom.weights.models import model_path
@@ -117,6 +118,5 @@ def between(silhouettes: Silhouettes, looks_s: np.ndarray, start_s: float, stop_
     ways: list[Box] = []
     for box in (box for look in looks for box in silhouettes.get(look, ())):
         same = [box, *(way for way in ways if way.iou(box) >= _SAME_IOU)]
-        x0, y0, x1, y1 = zip(*((each.x0, each.y0, each.x1, each.y1) for each in same), strict=True)
-        ways = [*(way for way in ways if way not in same), Box(min(x0), min(y0), max(x1), max(y1))]
+        ways = [*(way for way in ways if way not in same), around(same)]
     return sorted(ways, key=lambda way: -way.area)
