@@ -2,7 +2,7 @@
 
 import math
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, cached_property
 from typing import Any
 
@@ -13,13 +13,14 @@ from faceloom.curation._analyse.looks import Borders, Looks, look_at
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
-from faceloom.curation._analyse.store import Store, digest
-from faceloom.curation._analyse.tables import CENSUS, CHANGES, OVERLAYS, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.store import Store, T, Table, digest
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBLEMS, OVERLAYS, PANELS, SHOTS, TRACKS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import Sightings, _reader_for, sight
 from faceloom.curation._clock import StepClock
 from faceloom.curation._vision.changes import ChangeFinder, Changes
 from faceloom.curation._vision.character import Cast
+from faceloom.curation._vision.emblems import EmblemFinder
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.lettering import follow_lettering
 from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
@@ -47,7 +48,7 @@ class Footage:
         self.whole = self.reader = self._new_reader()
         """``whole`` reads the whole part, and ``reader`` the current shot."""
         self._was_transparent = False
-        self._watcher = ChangeFinder(self._size)
+        self._watcher, self._corners = ChangeFinder(self._size), EmblemFinder(self._size)
 
     @property
     def transparent(self) -> bool:
@@ -73,16 +74,11 @@ class Footage:
     @cached_property
     def changes(self) -> Changes | None:
         """Those of every source frame of the part; None if the settings need none."""
+        return self._of_every_frame(CHANGES, self._watcher.changes) if self._watches else None
 
-        def find() -> Changes:
-            if not len(self._watcher):  # else the search for shots has seen them
-                deque(self._watched(), maxlen=0)
-            return self._watcher.changes()
-
-        if not self._watches:
-            return None
-        with self._clock.step("shots"):
-            return self.store.get(CHANGES, self._shown(self.part.sampling), find)
+    @cached_property
+    def _emblems(self) -> Overlays:
+        return self._of_every_frame(EMBLEMS, self._corners.emblems)
 
     def begin_shot(self) -> None:
         """If the whole part is too large to be kept in memory, a shot may still fit, in place of the last one."""
@@ -154,7 +150,8 @@ class Footage:
 
         inputs = [self._shown(sampling), faces, CHANGES.revision, [*map(sha256_of, _overlay_weights(self._config))]]
         with self._clock.step("overlays"):
-            return self.store.get(OVERLAYS, inputs, find)
+            found = self.store.get(OVERLAYS, inputs, find)
+        return Overlays(found.sure + self._emblems.sure, found.doubtful + self._emblems.doubtful)
 
     def sightings(
         self, sampling: Sampling, cast: Cast, *, one_shot: bool, panel: Region | None = None, recognise: bool = True
@@ -196,7 +193,20 @@ class Footage:
         return config.edits.find or config.overlays.find or limits != (None, None)
 
     def _watched(self) -> Iterator[np.ndarray]:
-        return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, self._watcher.add)
+        def watch(time_s: float, grey: np.ndarray) -> None:
+            self._watcher.add(time_s, grey)
+            self._corners.add(time_s, grey)
+
+        return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, watch)
+
+    def _of_every_frame(self, table: Table[T], result: Callable[[], T]) -> T:
+        def find() -> T:
+            if not len(self._watcher):  # else the search for shots has seen them
+                deque(self._watched(), maxlen=0)
+            return result()
+
+        with self._clock.step("shots"):
+            return self.store.get(table, self._shown(self.part.sampling), find)
 
     def _shown(self, sampling: Sampling) -> list[Any]:
         return [sampling.times_s, sampling.fps, self._size]

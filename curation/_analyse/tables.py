@@ -1,6 +1,6 @@
 """The tables of the stored analysis that come from frames. docs/reference/analysis.md describes their columns."""
 
-from dataclasses import astuple
+from dataclasses import astuple, replace
 
 import numpy as np
 import pyarrow as pa
@@ -186,8 +186,9 @@ def _decode_overlays(row: Row) -> Overlays:
 
 
 OVERLAYS: Table[Overlays] = Table(
-    "overlays", 1, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
+    "overlays", 2, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
 )
+EMBLEMS = replace(OVERLAYS, name="emblems", revision=1)
 
 
 def _encode_sightings(seen: Sightings) -> Row:

@@ -10,6 +10,7 @@ from faceloom.curation._framing.composition import balanced_px
 from faceloom.curation._framing.crop import _ASPECT, CropConfig, CropWindow, _tightest_px, _window_around, head_boxes
 from faceloom.curation._framing.export_crop import Subject, free_regions
 from faceloom.curation._vision.spans import _around
+from faceloom.curation._vision.timed_boxes import around
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.shards.schema import HEIGHT
 
@@ -30,14 +31,14 @@ class Neighbour:
         if stop_s < looks_s[max(looks[0] - 2, 0)] or looks_s[min(looks[-1] + 2, len(looks_s) - 1)] < start_s:
             return None
         near = _around(looks_s[looks], start_s, stop_s)
-        x0, y0, x1, y1 = zip(*heads[near.start : near.stop], strict=True)
-        return Box(min(x0), min(y0), max(x1), max(y1))
+        return around(heads[near.start : near.stop])
 
     @cached_property
-    def _heads(self) -> tuple[np.ndarray, list[list[float]]]:
-        """The census frames that show the face, in order, and the corners of its head in each."""
+    def _heads(self) -> tuple[np.ndarray, list[Box]]:
+        """The census frames that show the face, in order, and its head in each."""
         looks = sorted(self.faces)
-        return np.array(looks), head_boxes(corners([self.faces[look].box for look in looks])).tolist()
+        heads = head_boxes(corners([self.faces[look].box for look in looks]))
+        return np.array(looks), [Box(*head) for head in heads.tolist()]
 
 
 def corners(boxes: Sequence[Box]) -> np.ndarray:

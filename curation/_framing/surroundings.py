@@ -15,6 +15,8 @@ from faceloom.landmarks.landmarker import Box, Region
 ASIDE: Final = ("poster", "mirror")
 """The kinds of faces that are not people."""
 _MOST_SIGNS = 4  # a shelf of books has dozens
+_CORNER = 0.3  # of the picture's width and height, from its middle
+_SLIVER = 0.03  # of a crop
 _HAIR = 0.12  # the box of a head is generous, so a crop may lose this share of it to an overlay
 
 
@@ -47,7 +49,8 @@ class Surroundings:
         best = plain = self._apart(subject, choose, limits)
         head, avoid = subject.place.head, list(subject.avoid)
         wishes = [(self.overlays or (), True), (self.passers or (), True)]
-        wishes += [([sign], False) for sign in [*filter(best.part_inside, self.signs)][:_MOST_SIGNS]]
+        signs = sorted(filter(best.part_inside, self.signs), key=lambda sign: -_outwardness(sign, subject.content))
+        wishes += [([sign], False) for sign in signs[:_MOST_SIGNS]]
         for wished, needed in wishes:
             if any(map(best.part_inside, wished)):
                 crop = self._apart(subject.avoiding([*avoid, *wished]), choose, limits)
@@ -76,7 +79,17 @@ class Surroundings:
             "pad_share": crop.pad_share,
         }
 
+    def blemishes(self, crop: CropWindow, content: Region) -> int:
+        """How much of what no rule forbids ``crop`` shows: a sign, one that may be a logo, and more of somebody than a sliver."""
+        shown = [_outwardness(sign, content) for sign in self.signs if crop.part_inside(sign)]
+        return bool(shown) + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
+
     def _apart(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
         if self.large is None:
             return choose(subject)
         return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
+
+
+def _outwardness(box: Box, content: Region) -> float:
+    """How far towards a corner of ``content`` ``box`` is, where logos are: 0 on a middle line, and 0.5 in the very corner."""
+    return float(np.abs((np.array(box.centre) - content[:2]) / content[2:] - 0.5).min())

@@ -75,7 +75,7 @@ def crop_of(
 
 
 def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
-    """The size in which most windows of ``shot`` have a good crop; of equals, that with fewest signs, or most chosen."""
+    """The size in which most windows of ``shot`` have a good crop; of equals, the cleanest, or the most chosen."""
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
     firsts = np.linspace(start, stop - length, min(_MOST_TRIED, 2 * (stop - start) // length)).round().astype(int)
@@ -86,7 +86,8 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
         alone = config.export.model_copy(update={"sizes": (size,)})
         tried = (_framed(clip, window, alone, config) for window in windows)
         good = [each for each in tried if first_failure(each.statistics, config) is None]
-        return len(good), -sum(any(map(each.crop.part_inside, each.around.signs)) for each in good), chosen.count(size)
+        blemishes = sum(each.around.blemishes(each.crop, clip.census.content) for each in good)
+        return len(good), -blemishes, chosen.count(size)
 
     return max(config.export.sizes, key=merit)
 

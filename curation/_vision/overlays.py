@@ -1,7 +1,7 @@
 """Finds what an editor has laid over a shot: subtitles, captions, logos with letters, banners and the text of slides.
 
-Print on clothes moves with the person, and a sign moves with the room. An overlay appears from one frame to the next, or is
-pinned to the frame.
+Print on clothes moves with the person, and a sign moves with the room. An overlay appears from one frame to the next, flies
+into a room that stands still, or is pinned to the frame.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,7 +15,7 @@ from faceloom.config import Section
 from faceloom.curation._vision.changes import Changes, levels
 from faceloom.curation._vision.edits import excess
 from faceloom.curation._vision.lettering import Lettering
-from faceloom.curation._vision.timed_boxes import TimedBox, around
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.landmarks.landmarker import Box
 
 
@@ -35,6 +35,9 @@ _POP, _POP_LEVELS = 0.7, 6.0  # excess and change of a cell in which something a
 _CUT = 0.3  # if this share of all cells does so, the whole picture has changed
 _PICTURE_CELLS, _PICTURE_LEVELS = 6, 16.0  # the least of a pop that is no text
 _RESTING_S, _REST_LEVELS = 0.4, 1.0
+_PERSON = np.array([-1.2, -0.6, 1.2, 1000.0])  # where clothes are, beyond a face's box, in its widths and heights
+_HANDS = np.array([-2.5, 0.8, 2.5, 1000.0])  # and where hands are
+_STILL_LEVELS = 1.0  # the change of half of all cells, if the camera stands still
 _SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
 _CENTRED = 0.02  # of the frame's width
 _CORNER = (0.28, 0.35)  # from the middle of the frame, as shares of its width and height
@@ -49,12 +52,13 @@ class Overlays(NamedTuple):
 
 
 def look_positions(times_s: np.ndarray, changes: Changes, faces: Sequence[Box]) -> list[int]:
-    """Which of a shot's frames at ``times_s[T]`` to search: both ends, and those after a pop beside the ``faces``."""
+    """Which of a shot's frames at ``times_s[T]`` to search: both ends, and after a pop or a flight beside the ``faces``."""
     changes = changes.between(times_s[0], times_s[-1])
-    popped = _popped(changes)
-    for face in faces:
-        popped[(slice(None), *changes.cells(face))] = False
-    due_s = changes.times_s[(popped[:, :, 1:] & popped[:, :, :-1]).any(axis=(1, 2))] + _SETTLING_S
+    popped = _popped(changes) & _beside(changes, faces)
+    empty = _beside(changes, [_grown(face, reach) for face in faces for reach in (_PERSON, _HANDS)])
+    flying = (levels(changes.change[:, empty]) >= _PICTURE_LEVELS).sum(axis=1) >= _PICTURE_CELLS
+    landed = np.append(False, flying[:-1] & ~flying[1:]) & _is_still(changes)
+    due_s = changes.times_s[(popped[:, :, 1:] & popped[:, :, :-1]).any(axis=(1, 2)) | landed] + _SETTLING_S
     first, last = np.minimum(
         times_s.searchsorted([times_s[0] + _SETTLING_S, times_s[-1] - _SETTLING_S]), len(times_s) - 1
     )
@@ -73,16 +77,20 @@ def overlays_of(
     """The overlays among the ``lines`` of a shot, and pictures that pop up. ``faces`` are those in each look."""
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
-    changing = [line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)]
-    changing += [line for line in lines if line not in changing and _shares_row(line, changing)]
+    changing = {line for line in lines if spans[line][2] or _is_subtitle(line, changes.size) or events.flies(line)}
+    boxes = np.array([(line.box.x0, line.box.y0, line.box.x1, line.box.y1) for line in lines]).reshape(-1, 4)
+    grounds = np.array([(line.ground.x0, line.ground.x1) for line in lines]).reshape(-1, 2)
+    known = np.array([line in changing for line in lines], bool)
+    changing |= {line for line in lines if line.level and _in_row(line.box, boxes[known]).any()}
+    known = np.array([line in changing for line in lines], bool)
     found = events.pictures()
     for line in lines:
         t0_s, t1_s, _ = spans[line]
         pinned = bool(line.pinned) and np.mean(line.pinned) >= 0.5 and not line.moved
         if line in changing:
             # The words between two looks may be longer than those that were seen.
-            row = around(other.ground for other in changing if _in_one_row(line.box, other.box))
-            box = Box(row.x0, line.ground.y0, row.x1, line.ground.y1)
+            row = grounds[known & _in_row(line.box, boxes)]
+            box = Box(float(row.min()), line.ground.y0, float(row.max()), line.ground.y1)
             found.sure.append(TimedBox(_with_margin(box, line), t0_s, t1_s))
         elif pinned:
             drawn = line.level and (
@@ -100,7 +108,7 @@ class _Events:
 
     def __init__(self, changes: Changes, looks_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
         self._changes, self._looks_s, self._faces = changes, looks_s, faces
-        self._popped = _popped(changes)
+        self._popped, self._still = _popped(changes), _is_still(changes)
 
     def span(self, line: Lettering) -> tuple[float, float, bool]:
         """From when to when ``line`` may be shown, and whether it comes or goes in one frame."""
@@ -113,6 +121,19 @@ class _Events:
         t0_s = max(t0_s, comes[0] - _SETTLING_S) if comes else t0_s
         t1_s = min(t1_s, goes[-1] + _SETTLING_S) if goes else t1_s
         return float(t0_s), float(t1_s), bool(comes or goes) and not line.moved
+
+    def flies(self, line: Lettering) -> bool:
+        """Whether ``line`` comes or goes between two looks, where no person can have worn it or hidden it."""
+        before, after = max(line.first - 1, 0), min(line.last + 1, len(self._looks_s) - 1)
+        faces = [face for present in self._faces[before : after + 1] for face in present]
+        if not line.certain or any(_grown(face, _PERSON).holds(line.box.centre) for face in faces):
+            return False
+        for looks in ([before, line.first], [line.last, after]):
+            frames = slice(*self._changes.times_s.searchsorted(self._looks_s[looks], "right"))
+            own = levels(self._changes.change[(frames, *self._changes.cells(line.box))])
+            if (own >= _POP_LEVELS).any(axis=(0, 1)).mean() >= 0.8 and self._still[frames].mean() >= 0.9:
+                return True
+        return False
 
     def pictures(self) -> Overlays:
         """What pops up, with letters or without. It is there until the same place pops again, or else on one side."""
@@ -159,6 +180,23 @@ def _popped(changes: Changes) -> np.ndarray:
     return np.concatenate(blocks)
 
 
+def _is_still(changes: Changes) -> np.ndarray:
+    """In which frames the camera stands still; bool ``[N]``."""
+    return np.asarray(levels(np.median(changes.change, axis=(1, 2))) <= _STILL_LEVELS)
+
+
+def _beside(changes: Changes, boxes: Sequence[Box]) -> np.ndarray:
+    """The cells that none of the ``boxes`` touches; bool ``[R, C]``."""
+    free = np.ones(changes.change.shape[1:], bool)
+    for box in boxes:
+        free[changes.cells(box)] = False
+    return free
+
+
+def _grown(face: Box, reach: np.ndarray) -> Box:
+    return Box(*((face.x0, face.y0, face.x1, face.y1) + reach * np.tile((face.width, face.height), 2)).tolist())
+
+
 def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
     """Words that fade or grow make no sudden change. But they are in the middle, and in one look only."""
     return line.first == line.last and line.certain and line.level and not line.moved and _is_centred(line.box, size)
@@ -172,14 +210,11 @@ def _in_corner(box: Box, size: tuple[int, int]) -> bool:
     return bool((np.abs(np.divide(box.centre, size) - 0.5) >= _CORNER).all())
 
 
-def _shares_row(line: Lettering, captions: Sequence[Lettering]) -> bool:
-    return line.level and any(_in_one_row(line.box, other.box) for other in captions)
-
-
-def _in_one_row(box: Box, other: Box) -> bool:
-    """Whether two lines can be words of one caption at two times."""
-    shared = min(box.y1, other.y1) - max(box.y0, other.y0)
-    return shared >= 0.6 * max(box.height, other.height) and box.x0 < other.x1 and other.x0 < box.x1
+def _in_row(box: Box, others: np.ndarray) -> np.ndarray:
+    """Which of the lines at ``others[K, 4]`` can be the words of the same caption at another time; bool ``[K]``."""
+    x0, y0, x1, y1 = others.T
+    shared = np.minimum(box.y1, y1) - np.maximum(box.y0, y0)
+    return np.asarray((shared >= 0.6 * np.maximum(box.height, y1 - y0)) & (box.x0 < x1) & (x0 < box.x1))
 
 
 def _with_margin(box: Box, line: Lettering, beside: float = _MARGIN) -> Box:

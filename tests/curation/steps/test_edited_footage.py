@@ -142,6 +142,25 @@ def test_a_crop_leaves_out_subtitles_and_a_logo(select, talk):
     assert all(crop.part_inside(FACE) == 1 for crop in found)
 
 
+def test_a_crop_leaves_out_a_logo_without_letters(select, talk):
+    frames, logo = talk[:60].copy(), Box(560, 20, 610, 70)
+    for frame in frames:
+        cv2.circle(frame, (585, 45), 25, (255, 255, 255), -1)
+        cv2.rectangle(frame, (575, 35), (595, 55), (20, 20, 120), -1)
+    assert crops(select(frames, "overlays.find=false"))[0].part_inside(logo)
+    (crop,) = crops(select(frames))
+    assert not crop.part_inside(logo)
+
+
+def test_a_title_that_flies_in_stays_outside(select, talk):
+    frames = talk.copy()
+    for at, frame in enumerate(frames[40:]):
+        title = write(frame, "WELCOME", round(20 - 170 * np.exp(-at / 4)), 200, 1.1)
+    selection = select(frames)
+    assert [crop.part_inside(title) for crop in crops(selection)[1:]] == [0, 0]
+    assert any(each.box.iou(title) > 0.3 for each in selection.lane.followed.overlays.sure)
+
+
 def test_a_caption_that_no_crop_avoids_costs_only_its_time(select, talk):
     frames = talk.copy()
     for frame in frames[:50]:
