@@ -21,12 +21,14 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._vision.changes import ChangeFinder, Changes
 from faceloom.curation._vision.character import Cast
 from faceloom.curation._vision.emblems import EmblemFinder
+from faceloom.curation._vision.foreground import dark_foreground
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.lettering import follow_lettering
 from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
+from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.model_files import _overlay_weights, _silhouette_weights, census_weights
@@ -120,10 +122,10 @@ class Footage:
             def find() -> tuple[Region, float]:
                 panel = content if others is None else panel_of(seen_edges(), face, others, content)
                 if unwrapped:
-                    panel = own_picture(seen_edges(), face, panel)
+                    panel = own_picture(seen_edges(), face, panel, content)
                 return panel, seen_edges().support(face, panel)
 
-            unwrapped = ["own picture"] if others is not None and config.overlays.find else []
+            unwrapped = ["own picture", 2] if others is not None and config.overlays.find else []
             return self.store.get(PANELS, [shown, face, others, content, *unwrapped], find)
 
         shown = digest([times_s, self._size])
@@ -145,8 +147,18 @@ class Footage:
             times_s = sampling.times_s
             at = look_positions(times_s, changes, [box for present in faces for box in present])
             near = [faces[int(np.abs(looks.times_s - time_s).argmin())] for time_s in times_s[at]]
-            lines = follow_lettering(self.reader.frames(sampling.indices[at]), near, self._tools._lettering)
-            return overlays_of(lines, times_s[at], changes.between(times_s[0], times_s[-1]), near)
+            dark: list[Box | None] = []
+
+            def frames() -> Iterator[np.ndarray]:
+                for frame, present in zip(self.reader.frames(sampling.indices[at]), near, strict=True):
+                    dark.append(dark_foreground(frame, present))
+                    yield frame
+
+            lines = follow_lettering(frames(), near, self._tools._lettering)
+            found = overlays_of(lines, times_s[at], changes.between(times_s[0], times_s[-1]), near)
+            ends_s = times_s[[0, *at, -1]].tolist()
+            found.doubtful.extend(TimedBox(box, ends_s[look], ends_s[look + 2]) for look, box in enumerate(dark) if box)
+            return found
 
         inputs = [self._shown(sampling), faces, CHANGES.revision, [*map(sha256_of, _overlay_weights(self._config))]]
         with self._clock.step("overlays"):

@@ -80,7 +80,7 @@ class Surroundings:
         }
 
     def blemishes(self, crop: CropWindow, content: Region) -> int:
-        """How much of what no rule forbids ``crop`` shows: a sign, one that may be a logo, and more of somebody than a sliver."""
+        """How many of these ``crop`` shows, which no rule forbids: a sign, one in a corner, and part of somebody else."""
         shown = [_outwardness(sign, content) for sign in self.signs if crop.part_inside(sign)]
         return bool(shown) + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
 

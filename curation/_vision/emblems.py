@@ -18,7 +18,8 @@ from faceloom.landmarks.landmarker import Box
 _STEP_S, _MOST_FRAMES = 0.5, 128
 _CORNER = (0.5, 0.3)  # width and height of what is searched, in short sides of the frame
 _CHANGED = 12  # levels
-_EDGE, _CLEAR_EDGE = 7.0, 16.0  # levels per px: of a translucent logo, and of one that is known by its shape alone
+_EDGE = 7.0  # levels per px, which a translucent logo has
+_CLEAR_EDGES = (16.0, 32.0)  # of one that is known by its shape alone; the second sets it apart from a busy room
 _AGREE = 0.9  # cosine of the angle between an edge in two views
 _MOSTLY = 0.66  # of the frames, because a logo may be off for a title
 _AROUND = 0.8  # share of the px around a logo that must change
@@ -76,8 +77,8 @@ def _in_corner(patches: np.ndarray, short: int) -> Iterator[tuple[Box, np.ndarra
         around = patches[shown][:, cv2.dilate(inside, _JOINING) > inside]
         if len(around) and np.mean(np.ptp(around, axis=0) > 2 * _CHANGED) >= _AROUND:
             yield box, shown, True
-    for box, shown in _shapes(gradients, commonest, _CLEAR_EDGE, short):
-        yield box, shown, False
+    for least in _CLEAR_EDGES:
+        yield from ((box, shown, False) for box, shown in _shapes(gradients, commonest, least, short))
 
 
 def _views(patches: np.ndarray) -> np.ndarray:

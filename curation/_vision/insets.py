@@ -37,6 +37,7 @@ class InsetFinder:
         self._looks = 0
         self._scale = 1.0
         self._grey: np.ndarray | None = None  # the last frame
+        self._first: np.ndarray | None = None
         self._across: NDArray[np.int32] | None = None  # edges from one column to the next
         self._along: NDArray[np.int32] | None = None  # edges from one row to the next
 
@@ -44,6 +45,7 @@ class InsetFinder:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
         grey = shrunk(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
         self._scale, self._grey = grey.shape[1] / frame.shape[1], grey
+        self._first = grey if self._first is None else self._first
         across, along = _edges(grey, 1), _edges(grey, 0)
         self._across = across if self._across is None else self._across + across
         self._along = along if self._along is None else self._along + along

@@ -59,10 +59,13 @@ def follow_lettering(
             assert before is not None
             if _stays(known, before, grey, scale):
                 known.last = look
-                staying.append(known.box)
+                staying.append(known)
         for line in finder(picture, _MIN_SCORE):
             box = Box(*(np.concatenate([line.corners.min(axis=0), line.corners.max(axis=0)]) / scale).tolist())
-            if any(_is_part_of(face, box) for face in present) or any(box.iou(other) > 0.6 for other in staying):
+            again = [known for known in staying if box.iou(known.box) > 0.6]
+            for known in again:
+                known.certain |= line.score >= _CERTAIN
+            if again or any(_is_part_of(face, box) for face in present):
                 continue
             flat, ground = _ground(picture, box, scale)
             new = Lettering(box, ground, look, look, line.score >= _CERTAIN, _is_level(line), flat)

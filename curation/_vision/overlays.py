@@ -45,7 +45,7 @@ _MARGIN, _EMBLEM = 0.3, 2.5  # in heights of a line: for its outline and shadow,
 
 
 class Overlays(NamedTuple):
-    """Those of a shot that are ``sure``, and those that are ``doubtful``, because they may be signs in the room."""
+    """Those of a shot that are ``sure``, and those that are ``doubtful``, because they may be things in the room."""
 
     sure: list[TimedBox]
     doubtful: list[TimedBox]
@@ -77,7 +77,10 @@ def overlays_of(
     """The overlays among the ``lines`` of a shot, and pictures that pop up. ``faces`` are those in each look."""
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
-    changing = {line for line in lines if spans[line][2] or _is_subtitle(line, changes.size) or events.flies(line)}
+    flying = {line for line in lines if events.flies(line)}
+    changing = {line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)}
+    landed = [line for line in flying if line.certain and (_is_pinned(line) or line.ground != line.box)]
+    changing |= {line for line in flying if any(_is_with(line, other) for other in landed)}
     boxes = np.array([(line.box.x0, line.box.y0, line.box.x1, line.box.y1) for line in lines]).reshape(-1, 4)
     grounds = np.array([(line.ground.x0, line.ground.x1) for line in lines]).reshape(-1, 2)
     known = np.array([line in changing for line in lines], bool)
@@ -86,13 +89,15 @@ def overlays_of(
     found = events.pictures()
     for line in lines:
         t0_s, t1_s, _ = spans[line]
-        pinned = bool(line.pinned) and np.mean(line.pinned) >= 0.5 and not line.moved
         if line in changing:
             # The words between two looks may be longer than those that were seen.
             row = grounds[known & _in_row(line.box, boxes)]
             box = Box(float(row.min()), line.ground.y0, float(row.max()), line.ground.y1)
             found.sure.append(TimedBox(_with_margin(box, line), t0_s, t1_s))
-        elif pinned:
+            found.doubtful.append(TimedBox(_with_margin(box, line, 1, 1), t0_s, t1_s))  # its plate, or an emoji
+        elif line in flying:  # or it is on a dark stage, where nothing else shows that the camera moves
+            found.doubtful.append(TimedBox(_with_margin(line.ground, line), t0_s, t1_s))
+        elif _is_pinned(line):
             drawn = line.level and (
                 line.flat or _is_centred(line.box, changes.size) or _in_corner(line.box, changes.size)
             )
@@ -123,10 +128,11 @@ class _Events:
         return float(t0_s), float(t1_s), bool(comes or goes) and not line.moved
 
     def flies(self, line: Lettering) -> bool:
-        """Whether ``line`` comes or goes between two looks, where no person can have worn it or hidden it."""
+        """Whether ``line`` comes or goes between two looks, and is neither worn by somebody nor hidden by them."""
         before, after = max(line.first - 1, 0), min(line.last + 1, len(self._looks_s) - 1)
         faces = [face for present in self._faces[before : after + 1] for face in present]
-        if not line.certain or any(_grown(face, _PERSON).holds(line.box.centre) for face in faces):
+        fixed = line.level and (_is_pinned(line) or (line.certain and line.ground != line.box and not line.moved))
+        if not fixed and (not line.certain or any(_grown(face, _PERSON).holds(line.box.centre) for face in faces)):
             return False
         for looks in ([before, line.first], [line.last, after]):
             frames = slice(*self._changes.times_s.searchsorted(self._looks_s[looks], "right"))
@@ -197,6 +203,17 @@ def _grown(face: Box, reach: np.ndarray) -> Box:
     return Box(*((face.x0, face.y0, face.x1, face.y1) + reach * np.tile((face.width, face.height), 2)).tolist())
 
 
+def _is_pinned(line: Lettering) -> bool:
+    return bool(line.pinned and np.mean(line.pinned) >= 0.5 and not line.moved)
+
+
+def _is_with(line: Lettering, other: Lettering) -> bool:
+    """Whether ``line`` is ``other``, or is shown just above or below it for the same time."""
+    return (line.first, line.last) == (other.first, other.last) and _with_margin(other.box, other, 0, 1).iou(
+        line.box
+    ) > 0
+
+
 def _is_subtitle(line: Lettering, size: tuple[int, int]) -> bool:
     """Words that fade or grow make no sudden change. But they are in the middle, and in one look only."""
     return line.first == line.last and line.certain and line.level and not line.moved and _is_centred(line.box, size)
@@ -217,6 +234,6 @@ def _in_row(box: Box, others: np.ndarray) -> np.ndarray:
     return np.asarray((shared >= 0.6 * np.maximum(box.height, y1 - y0)) & (box.x0 < x1) & (x0 < box.x1))
 
 
-def _with_margin(box: Box, line: Lettering, beside: float = _MARGIN) -> Box:
-    across, down = np.multiply((beside, _MARGIN), min(line.box.height, line.box.width)).tolist()
+def _with_margin(box: Box, line: Lettering, beside: float = _MARGIN, above: float = _MARGIN) -> Box:
+    across, down = np.multiply((beside, above), min(line.box.height, line.box.width)).tolist()
     return Box(box.x0 - across, box.y0 - down, box.x1 + across, box.y1 + down)

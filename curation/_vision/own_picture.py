@@ -1,10 +1,12 @@
-"""Finds the camera's own picture where an editor has put it between blurred filler, or as an inset on a slide."""
+"""Finds the camera's own picture where an editor has put it between blurred filler, or into an inset."""
 
 import itertools
+from collections.abc import Iterable
 
 import numpy as np
+import scipy
 
-from faceloom.curation._vision.insets import InsetFinder, _candidates
+from faceloom.curation._vision.insets import InsetFinder, _candidates, _edges
 from faceloom.landmarks.landmarker import Box, Region
 
 _RIM = 2  # lines of the shrunk picture that a border smears
@@ -18,22 +20,25 @@ Bounds = tuple[int, int, int, int]
 """Left, right, top and bottom in px of the shrunk picture."""
 
 
-def own_picture(edges: InsetFinder, face: Box, content: Region) -> Region:
-    """The part of ``content`` that the camera of ``face`` has filmed. All are in source px."""
+def own_picture(edges: InsetFinder, face: Box, panel: Region, content: Region) -> Region:
+    """The part of ``panel`` that the camera of ``face`` has filmed, in the picture ``content``. All are in source px."""
     if edges._across is None or edges._along is None or edges._grey is None:
-        return content
-    x, y, width, height = content
-    whole = np.array([x, x + width, y, y + height])
-    start = np.minimum(np.round(whole * edges._scale), np.repeat(edges._grey.shape[::-1], 2)).astype(int)
+        return panel
+    whole, frame = (np.array([x, x + width, y, y + height]) for x, y, width, height in (panel, content))
+    most = np.repeat(edges._grey.shape[::-1], 2)
+    start, outer = (np.minimum(np.round(each * edges._scale), most).astype(int) for each in (whole, frame))
     own = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
     columns, rows = edges._standing(edges._across, 1), edges._standing(edges._along, 0).T
     detail = (edges._across + edges._along) / edges._looks
-    left, right, top, bottom = start.tolist()
+    left, right, top, bottom = outer.tolist()  # the panel may end at one of the filler's two seams
     left, right = _between_filler(columns[top:bottom], detail[top:bottom], left, right, own[:2])
     top, bottom = _between_filler(rows[left:right], detail.T[left:right], top, bottom, own[2:])
+    left, right, top, bottom = np.clip([left, right, top, bottom], start[[0, 0, 2, 2]], start[[1, 1, 3, 3]]).tolist()
     bounds = _inset(columns, rows, edges._grey, (left, right, top, bottom), own)
+    if bounds == (left, right, top, bottom) and edges._first is not None:
+        bounds = _moving_inset((edges._first, edges._grey), bounds, own)
     if bounds == tuple(start):
-        return content
+        return panel
     bounds = _without_bars(edges._grey, bounds, own)
     x0, x1, y0, y1 = np.where(start == bounds, whole, np.round(np.array(bounds) / edges._scale)).astype(int).tolist()
     return x0, y0, x1 - x0, y1 - y0
@@ -52,8 +57,20 @@ def _between_filler(lines: np.ndarray, detail: np.ndarray, low: int, high: int, 
     return found
 
 
-def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray, within: Bounds, face: np.ndarray) -> Bounds:
-    """The smallest rectangle around ``face`` that has four visible sides, or a corner on flat ground; else ``within``."""
+def _moving_inset(ends: Iterable[np.ndarray], within: Bounds, face: np.ndarray) -> Bounds:
+    """What is inside a rectangle around ``face`` in both grey ``ends`` of a shot; else ``within``."""
+    found = []
+    for grey in ends:
+        columns, rows = (scipy.ndimage.maximum_filter1d(_edges(grey, axis), 3, axis) for axis in (1, 0))
+        found.append(_inset(columns, rows.T, None, within, face))
+        if found[-1] == within:
+            return within
+    lefts, rights, tops, bottoms = zip(*found, strict=True)
+    return max(lefts) + _RIM, min(rights) - _RIM, max(tops) + _RIM, min(bottoms) - _RIM
+
+
+def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray | None, within: Bounds, face: np.ndarray) -> Bounds:
+    """The smallest rectangle around ``face`` with four visible sides, or a corner on flat ``grey``; else ``within``."""
     left, right, top, bottom = within
     beside, above = (max(2 * _RIM + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
     sides = (
@@ -73,9 +90,7 @@ def _inset(columns: np.ndarray, rows: np.ndarray, grey: np.ndarray, within: Boun
         closed = len(shares) == 4
         if min(shares) < (_CLOSED if closed else _CORNER):
             continue
-        ground = [grey[c:d, x + 2 * _RIM * (1 if x == b else -1)] for x in upright]
-        ground += [grey[y + 2 * _RIM * (1 if y == d else -1), a:b] for y in level]
-        if closed or all(map(_is_flat, ground)):  # else it is a door, or a board behind the person
+        if closed or (grey is not None and _is_on_flat_ground(grey, (a, b, c, d), upright, level)):
             found.append(
                 (a + _RIM * (a != left), b - _RIM * (b != right), c + _RIM * (c != top), d - _RIM * (d != bottom))
             )
@@ -93,5 +108,9 @@ def _without_bars(grey: np.ndarray, bounds: Bounds, face: np.ndarray) -> Bounds:
     return left + a, right - b, top + c, bottom - d
 
 
-def _is_flat(line: np.ndarray) -> bool:
-    return bool(np.mean(np.abs(line - np.median(line)) <= _FLAT) >= _FLAT_SHARE)
+def _is_on_flat_ground(grey: np.ndarray, bounds: Bounds, upright: list[int], level: list[int]) -> bool:
+    """Whether it is flat beyond these sides of ``bounds``. Else they are those of a door, or a board behind the person."""
+    left, right, top, bottom = bounds
+    lines = [grey[top:bottom, x + 2 * _RIM * (1 if x == right else -1)] for x in upright]
+    lines += [grey[y + 2 * _RIM * (1 if y == bottom else -1), left:right] for y in level]
+    return all(np.mean(np.abs(line - np.median(line)) <= _FLAT) >= _FLAT_SHARE for line in lines)

@@ -36,7 +36,8 @@ def test_a_translucent_logo_that_stays_through_cuts_is_sure_while_it_shows(x, y)
 def test_in_one_view_it_may_be_a_lamp_also_if_the_light_changes():
     wall = with_logo(room(0) // 4 + 60)
     found = emblems([wall, wall // 2, wall // 2 + 100])
-    assert (len(found.sure), len(found.doubtful)) == (0, 1)
+    assert not found.sure
+    assert {each.box.holds((1150, 80)) for each in found.doubtful} == {True}
 
 
 def test_cuts_and_black_bars_are_no_logo():

@@ -158,7 +158,6 @@ def test_a_title_that_flies_in_stays_outside(select, talk):
         title = write(frame, "WELCOME", round(20 - 170 * np.exp(-at / 4)), 200, 1.1)
     selection = select(frames)
     assert [crop.part_inside(title) for crop in crops(selection)[1:]] == [0, 0]
-    assert any(each.box.iou(title) > 0.3 for each in selection.lane.followed.overlays.sure)
 
 
 def test_a_caption_that_no_crop_avoids_costs_only_its_time(select, talk):
@@ -198,6 +197,36 @@ def test_an_inset_in_the_corner_of_a_slide_is_the_picture(select, talk):
     frames[:, 100:, 360:] = talk[:60, 50:310, 180:460]
     (crop,) = crops(select(frames))
     assert min(crop.x - 360, crop.y - 100) >= 0
+
+
+def test_a_crop_stays_inside_an_inset_that_moves(select, talk):
+    frames = np.stack([np.roll(cv2.resize(talk[0, :, :100], (WIDTH, HEIGHT)), at, axis=0) for at in range(60)])
+    for at, frame in enumerate(frames):
+        frame[20:340, 100 + at : 480 + at] = 255
+        frame[24:336, 104 + at : 476 + at] = talk[at, 24:336, 130:502]
+    (crop,) = crops(select(frames))
+    assert 104 + 40 <= crop.x < crop.x + crop.w <= 476 + 20
+
+
+def test_dark_heads_in_the_foreground_stay_outside(select, talk):
+    frames = talk[:60].copy()
+    for frame in frames:
+        for x in (90, 250, 410, 570):
+            cv2.circle(frame, (x, 385), 75, (6, 6, 8), -1)
+    (blind,), (crop,) = (crops(select(frames, *more)) for more in (["overlays.find=false"], []))
+    assert crop.y + crop.h <= 312 < blind.y + blind.h
+
+
+def test_somebody_who_passes_behind_a_close_up_is_seen_on_both_sides(select, talk):
+    frames = talk.copy()
+    coat = cv2.resize(np.random.default_rng(1).integers(0, 250, (16, 8, 3), np.uint8), (200, 330))
+    for at, x in enumerate(range(-200, 640, 30)):
+        wide = np.pad(frames[at], ((0, 0), (200, 200), (0, 0)))
+        wide[30:, x + 200 : x + 400] = coat
+        frames[at, :, :190], frames[at, :, 440:] = wide[:, 200:390], wide[:, 640:840]
+    selection = select(frames)
+    assert "passer" in rules(selection)
+    assert spans(selection)[0][0] > 25
 
 
 def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):

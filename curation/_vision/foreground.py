@@ -1,0 +1,34 @@
+"""Finds what stands unlit between the camera and a person: the heads of an audience, or the front of a desk."""
+
+from collections.abc import Sequence
+
+import cv2
+import numpy as np
+
+from faceloom.curation._vision.shrinking import shrunk
+from faceloom.curation._vision.timed_boxes import around
+from faceloom.landmarks.landmarker import Box
+
+_WIDTH = 160
+_BLACK = 22  # levels, of the brightest channel
+_BELOW = 0.5  # in faces below the chin. What reaches higher is the person's own jacket, or the room.
+_LEAST_AREA = 0.3  # in faces
+
+
+def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
+    """The box around what is black and rises from the lower edge of ``frame`` (uint8 RGB), but not up to the ``faces``."""
+    if not faces:
+        return None
+    small, face = shrunk(frame, _WIDTH).max(axis=2), max(faces, key=lambda face: face.area)
+    scale = frame.shape[1] / small.shape[1]
+    lit = np.flatnonzero((small > _BLACK).any(axis=1))
+    bottom = int(lit.max(initial=0)) + 1  # above a black bar
+    _, _, rects, _ = cv2.connectedComponentsWithStats((small[:bottom] <= _BLACK).astype(np.uint8))
+    found = [
+        Box(x * scale, (y - 1) * scale, (x + width) * scale, len(frame))
+        for x, y, width, height, area in rects[1:].tolist()
+        if y + height == bottom
+        and y * scale >= face.y1 + _BELOW * face.height
+        and area * scale**2 >= _LEAST_AREA * face.area
+    ]
+    return around(found) if found else None
