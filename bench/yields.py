@@ -3,6 +3,7 @@
     python -m bench.yields --videos DIR [--programmes 2] [--minutes 2] [--out DIR] [--before CHECKOUT]
     python -m bench.yields --videos DIR --write DIR
     python -m bench.yields --videos DIR --edits
+    python -m bench.yields --videos DIR --faults [KIND ...] [--talkers 3] [--out DIR]
 
 The programmes are edited from the single talkers in ``--videos``: talkers in turn, cutaways, titles, and two or three people
 side by side whose voices alternate. Those who are not heard go on talking, which is the hard case for telling who speaks.
@@ -16,7 +17,11 @@ side by side whose voices alternate. Those who are not heard go on talking, whic
 its default rules. PySceneDetect's shots are cut into pieces of a window's length. ``--out`` keeps everything, and resumes.
 
 ``--edits`` instead makes jump cuts that remove 0.7 to 2 s, and flashes, zooms and wipes of 0.3 s, in each talker's own video.
-An edit is *found* if a shot ends within 0.15 s of it. It also gives each talker subtitles and a logo, and counts the clips.
+An edit is *found* if a shot ends within 0.15 s of it.
+
+``--faults`` instead gives a few seconds of each talker one fault, such as a logo or a passer, and notes its pixels in every
+frame. A clip for musubi-tuner is *faulty* if it shows one of them. The table has a build's checks on and off, the largest
+share of a picture that the fault takes, and the rules that left a scene without a clip. ``--out`` keeps the videos.
 """
 
 import argparse
@@ -34,8 +39,9 @@ from rich.table import Table
 from scenedetect import ContentDetector, detect
 
 from bench.curation import console, list_videos
-from bench.yields_edits import edits_table, overlays_table
-from bench.yields_programmes import WIDTH, Shot, plan, talkers_of, write
+from bench.yields_edits import edits_table
+from bench.yields_faults import KINDS, faults_table
+from bench.yields_programmes import WIDTH, Shot, Talker, plan, talkers_of, write
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
@@ -65,15 +71,21 @@ def main() -> None:
     parser.add_argument("--out", type=Path, metavar="DIR")
     parser.add_argument("--write", type=Path, metavar="DIR", help="only write the programmes")
     parser.add_argument("--before", type=Path, metavar="CHECKOUT")
-    parser.add_argument("--edits", action="store_true", help="jump cuts, transitions and overlays")
+    parser.add_argument("--edits", action="store_true", help="jump cuts and transitions")
+    parser.add_argument("--faults", nargs="*", choices=KINDS, metavar="KIND", help=f"all, or of: {', '.join(KINDS)}")
+    parser.add_argument("--talkers", type=int, default=3, help="for each kind of fault")
     given = parser.parse_args()
+    if given.talkers < 1:
+        parser.error("--talkers must be 1 or more")
     with tempfile.TemporaryDirectory() as scratch:
         out = given.out or Path(scratch)
-        if given.edits:
+        if given.edits or given.faults is not None:
             out.mkdir(parents=True, exist_ok=True)
-            talkers = talkers_of(list_videos(given.videos))
-            for measure in (edits_table, overlays_table):
-                console.print(measure(talkers, out))
+            talkers = _talkers_in(given.videos, 1 if given.faults is None else 2)
+            if given.edits:
+                console.print(edits_table(talkers, out))
+            if given.faults is not None:
+                console.print(faults_table(talkers, out, given.faults or KINDS, given.talkers))
             return
         folder = given.write or out / "programmes"
         truth = programmes(given.videos, folder, given.programmes, given.minutes)
@@ -95,10 +107,7 @@ def main() -> None:
 def programmes(videos: Path, folder: Path, count: int, minutes: float) -> dict[str, list[Shot]]:
     """Write the programmes that ``folder`` lacks. Returns the shots of each by its file's name."""
     folder.mkdir(parents=True, exist_ok=True)
-    talkers = talkers_of(list_videos(videos))
-    if len(talkers) < 3:
-        raise SystemExit(f"error: {videos} has {len(talkers)} videos of one person who talks for 8 s; three are needed")
-    console.print("talkers:", *(f"{Path(each.path).name} ({len(each.cuts_s)} faint cuts)" for each in talkers))
+    talkers = _talkers_in(videos, 3)
     truth = {f"programme_{seed}_{minutes:g}.mp4": plan(talkers, 60 * minutes, seed) for seed in range(count)}
     for name, shots in truth.items():
         if not (folder / name).exists():
@@ -157,6 +166,14 @@ def score(pieces: Sequence[Piece], truth: dict[str, list[Shot]]) -> list[str]:
     shares = [(got, sum(map(sum, fitting.values()))), (counts["faulty"], len(pieces))]
     shares += [(counts["judged"], counts["scored"] * bool(counts["judged"])), (counts["right"], counts["judged"])]
     return [str(len(pieces)), *(f"{100 * part / whole:.0f} % of {whole}" if whole else "" for part, whole in shares)]
+
+
+def _talkers_in(videos: Path, least: int) -> list[Talker]:
+    talkers = talkers_of(list_videos(videos))
+    if len(talkers) < least:
+        raise SystemExit(f"error: {videos} has {len(talkers)} videos of one person who talks for 8 s; this needs {least}")
+    console.print("talkers:", *(f"{Path(each.path).name} ({len(each.cuts_s)} faint cuts)" for each in talkers))
+    return talkers
 
 
 def _fitting(truth: dict[str, list[Shot]]) -> dict[tuple[str, int], list[int]]:

@@ -1,7 +1,7 @@
-"""Edits and overlays with a known truth, made in videos of single talkers, and how many of them a build notices."""
+"""Edits with a known truth, made in videos of single talkers, and how many of them a build notices."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -10,7 +10,7 @@ import numpy as np
 from rich.table import Table
 from scenedetect import AdaptiveDetector, ContentDetector, detect
 
-from bench.yields_programmes import Talker
+from bench.yields_programmes import Talker, frames_of, written
 from faceloom.building._recipe import Recipe
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.lanes import Analyst
@@ -18,19 +18,14 @@ from faceloom.curation._analyse.parts import parts_of
 from faceloom.curation._analyse.store import Store
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._vision.shrinking import shrunk
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.mp4 import Mp4Writer
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
 
 _APART_S, _REMOVED_S, _TRANSITION_S = (1.5, 2.0), (0.7, 2.0), 0.3
 _NEAR_S = 0.15  # a cut that is found this near to an edit is that edit
 _JUMPS, _TRANSITIONS = "jump cuts", ("flashes", "zooms", "wipes")
-_WORDS = ("so this is what we found", "and it surprised us", "when we looked again")
 
 Edit = tuple[str, int, int]
 """Its kind, its first frame, and the first after it. A jump cut has no frames."""
@@ -48,14 +43,14 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     made: Counter[str] = Counter()
     found = {name: Counter[str]() for name in finders}
     for number, talker in enumerate(talkers):
-        (frames, fps), random = _frames_of(talker), np.random.default_rng(number)
+        (frames, fps), random = frames_of(talker), np.random.default_rng(number)
         versions = [
             (frames, []),
             *(_jumping(frames, fps, random) for _ in range(3)),
             _with_transitions(frames, fps, number),
         ]
         for version, (edited, edits) in enumerate(versions):
-            path = _written(folder / f"edits_{number}_{version}.mp4", edited, fps)
+            path = written(folder / f"edits_{number}_{version}.mp4", edited, fps)
             made.update(kind for kind, _, _ in edits)
             for name, find in finders.items():
                 cuts_s = np.array(find(path))
@@ -70,27 +65,6 @@ def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
         table.add_row(
             name, *(f"{counts[kind]} of {made[kind]}" for kind in (_JUMPS, *_TRANSITIONS)), str(counts["false"])
         )
-    return table
-
-
-def overlays_table(talkers: Sequence[Talker], folder: Path) -> Table:
-    """The clips for musubi-tuner of talkers with subtitles and a logo, and how many of them show some of these."""
-    rows = {"faceloom build": [], "overlays.find=false": ["overlays.find=false"]}
-    configs = {name: Recipe("musubi", overrides=overrides).settings() for name, overrides in rows.items()}
-    tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["faceloom build"])
-    faulty: dict[str, list[bool]] = {name: [] for name in rows}
-    for number, talker in enumerate(talkers):
-        frames, fps = _frames_of(talker)
-        boxes = {box for at, frame in enumerate(frames) for box in _letter(frame, at / fps)}
-        clip, analysis = Clip("bench", "a", str(_written(folder / f"overlays_{number}.mp4", frames, fps))), None
-        for name, config in configs.items():
-            store = Store(clip.clip_id, clip.path, analysis)
-            chosen = ClipPipeline(clip, tools, config, StepClock(), store).decide(probe(clip.path)).chosen
-            faulty[name] += [any(map(each.window.crop.part_inside, boxes)) for each in chosen]
-            analysis = store.tables()
-    table = Table("", "clips", "with an overlay")
-    for name, flags in faulty.items():
-        table.add_row(name, str(len(flags)), str(sum(flags)))
     return table
 
 
@@ -109,21 +83,6 @@ def _boundaries_s(path: Path, tools: FaceTools, config: CurationConfig) -> list[
 
 def _scene_cuts_s(detector: type, path: Path) -> list[float]:
     return [start.seconds for start, _ in detect(str(path), detector())[1:]]
-
-
-def _frames_of(talker: Talker) -> tuple[list[np.ndarray], int]:
-    """Every frame, at most 1280 px wide and with even sides, and the rate."""
-    probed = probe(talker.path)
-    shown = np.flatnonzero((talker.start_s <= probed.pts_s) & (probed.pts_s < talker.start_s + talker.seconds))
-    small = (shrunk(frame, 1280) for frame in FrameReader(probed).frames(shown))
-    return [frame[: len(frame) // 2 * 2, : frame.shape[1] // 2 * 2].copy() for frame in small], round(probed.fps)
-
-
-def _written(path: Path, frames: Sequence[np.ndarray], fps: int) -> Path:
-    with Mp4Writer(str(path), fps, iter(()), crf=20, preset="ultrafast") as writer:
-        for frame in frames:
-            writer.add(frame)
-    return path
 
 
 def _jumping(frames: list[np.ndarray], fps: int, random: np.random.Generator) -> tuple[list[np.ndarray], list[Edit]]:
@@ -159,17 +118,3 @@ def _transition(kind: str, frame: np.ndarray, later: np.ndarray, progress: float
         return np.asarray(cv2.convertScaleAbs(frame, alpha=1 - 0.6 * strength, beta=0.6 * strength * 255))
     zoom = cv2.getRotationMatrix2D((width / 2, height / 2), 0, 1 + 0.4 * strength)
     return np.asarray(cv2.warpAffine(frame, zoom, (width, height)))
-
-
-def _letter(frame: np.ndarray, time_s: float) -> Iterator[Box]:
-    """Write a subtitle and a channel's name into ``frame``. Yields their boxes."""
-    height, width = frame.shape[:2]
-    scale = min(width, height) / 600
-    for text, x, y in ((_WORDS[int(time_s / 2.3) % len(_WORDS)], 0.5, 0.95), ("NORTHWAY", 0.86, 0.06)):
-        (wide, tall), _ = cv2.getTextSize(text, cv2.FONT_HERSHEY_SIMPLEX, scale, 2)
-        left, base = round(min(x * width - wide / 2, width - wide - 4)), round(y * height)
-        for level, thickness in ((0, 5), (255, 2)):
-            cv2.putText(
-                frame, text, (left, base), cv2.FONT_HERSHEY_SIMPLEX, scale, (level,) * 3, thickness, cv2.LINE_AA
-            )
-        yield Box(left, base - tall, left + wide, base)

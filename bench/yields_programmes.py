@@ -12,6 +12,7 @@ from scenedetect import AdaptiveDetector, ContentDetector, detect
 from bench.curation import Video
 from faceloom.curation._audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation._vision.faces import CensusConfig, FaceFinder
+from faceloom.curation._vision.shrinking import shrunk
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import read_sound, sound_blocks
 from faceloom.curation.footage.video import FrameReader, probe
@@ -93,6 +94,22 @@ def talkers_of(videos: Sequence[Video]) -> list[Talker]:
             cuts_s = tuple(float(probed.pts_s[cut] - times_s[0]) for cut in faint if start < cut < end)
             talkers.append(Talker(path, float(times_s[0]), seconds, (*face.box.centre, face.box.height), cuts_s))
     return talkers
+
+
+def frames_of(talker: Talker, most_s: float = _MOST_S) -> tuple[list[np.ndarray], int]:
+    """Every frame of the first ``most_s``, at most 1280 px wide and with even sides, and the rate."""
+    probed, end_s = probe(talker.path), talker.start_s + min(talker.seconds, most_s)
+    shown = np.flatnonzero((talker.start_s <= probed.pts_s) & (probed.pts_s < end_s))
+    small = (shrunk(frame, 1280) for frame in FrameReader(probed).frames(shown))
+    return [frame[: len(frame) // 2 * 2, : frame.shape[1] // 2 * 2].copy() for frame in small], round(probed.fps)
+
+
+def written(path: Path, frames: Sequence[np.ndarray], fps: int) -> Path:
+    """``path``, after ``frames`` (uint8 RGB ``[H, W, 3]``) were written to it without sound."""
+    with Mp4Writer(str(path), fps, iter(()), crf=20, preset="ultrafast") as writer:
+        for frame in frames:
+            writer.add(frame)
+    return path
 
 
 def plan(talkers: Sequence[Talker], seconds: float, seed: int) -> list[Shot]:
