@@ -171,7 +171,9 @@ def score(pieces: Sequence[Piece], truth: dict[str, list[Shot]]) -> list[str]:
 def _talkers_in(videos: Path, least: int) -> list[Talker]:
     talkers = talkers_of(list_videos(videos))
     if len(talkers) < least:
-        raise SystemExit(f"error: {videos} has {len(talkers)} videos of one person who talks for 8 s; this needs {least}")
+        raise SystemExit(
+            f"error: {videos} has {len(talkers)} videos of one person who talks for 8 s; this needs {least}"
+        )
     console.print("talkers:", *(f"{Path(each.path).name} ({len(each.cuts_s)} faint cuts)" for each in talkers))
     return talkers
 

@@ -41,7 +41,9 @@ def banner(scene: Scene) -> Iterator[Marked]:
     (width, height), unit = scene.size, min(scene.size)
     plate = np.full((round(0.14 * unit), round(min(0.9 * unit, 0.88 * width)), 3), _NAVY, np.uint8)
     plate[:, : unit // 50] = (240, 180, 30)
-    name, role = (_lettered(text, unit / parts, rim=False) for text, parts in (("Alex Morgan", 20), ("Head of research", 32)))
+    name, role = (
+        _lettered(text, unit / parts, rim=False) for text, parts in (("Alex Morgan", 20), ("Head of research", 32))
+    )
     plate, _ = covered(plate, (name, 0.04 * unit, 0), (role, 0.045 * unit, 0.08 * unit))
     for time_s, frame in scene.timed():
         opacity = np.full(plate.shape[:2], 0.92 * _eased(4.5 - time_s), np.float32)
@@ -78,7 +80,11 @@ def moving_inset(scene: Scene) -> Iterator[Marked]:
     collage = np.vstack(rows)
     for at, frame in enumerate(scene.frames):
         done = at / len(scene.frames)
-        behind, x, y = collage[:, round(300 * done) :][:, :_WIDTH].copy(), round(160 + 150 * done), round(110 + 40 * done)
+        behind, x, y = (
+            collage[:, round(300 * done) :][:, :_WIDTH].copy(),
+            round(160 + 150 * done),
+            round(110 + 40 * done),
+        )
         behind[y - 6 : y + 456, x - 6 : x + 806] = _WHITE
         yield _framed(behind, _cut(frame, scene.face, 800, 450), x, y)
 
