@@ -39,7 +39,7 @@ def test_the_truth_is_where_the_picture_was_changed(kind, size, other):
     assert any(truth.any() for _, truth in marked)
     for frame, truth in marked:
         assert (added(frame)[truth] > 0).all()
-        assert added(frame)[~truth].max() <= 26  # a tenth of the range
+        assert added(frame)[~truth].max() <= 49  # where two edges of less than a tenth overlap
     assert not added(scene.frames[0]).any()
 
 
