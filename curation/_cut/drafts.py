@@ -224,9 +224,10 @@ def _with_video(
         meta["framed"] = _framed(best.crop)
         if best.longer is not None:
             meta["longer"]["framed"] = _framed(best.longer.crop)
-    for name, boxes in (("others_xyxy", whole.others), ("overlays_xyxy", whole._overlays)):
+    avoided = {"others": whole.others, "overlays": whole._overlays, "signs": whole._signs, "passers": whole._passers}
+    for kind, boxes in avoided.items():
         if boxes:
-            meta[name] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
+            meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show
     if probed.hdr is not None:

@@ -44,6 +44,8 @@ class Candidate:
     texts: Mapping[str, str] = field(default_factory=dict)
     others: Sequence[Box] = ()
     _overlays: Sequence[Box] = ()
+    _signs: Sequence[Box] = ()
+    _passers: Sequence[Box] = ()
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -77,8 +79,16 @@ def _candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: Cur
 
 def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Candidate:
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
+    around = trial.around
     return Candidate(
-        *trial.window, trial.crop, record, trial.statistics(), others=trial.others, _overlays=trial.overlays
+        *trial.window,
+        trial.crop,
+        record,
+        trial.statistics(),
+        others=[*(around.large or ())],
+        _overlays=around.overlays or (),
+        _signs=around.signs,
+        _passers=around.passers or (),
     )
 
 

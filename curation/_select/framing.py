@@ -1,15 +1,12 @@
 """The crop of one window, and the statistics that depend on it. With the framing ``auto``, a shot has one shape."""
 
-from dataclasses import dataclass
-from functools import cached_property
-
 import numpy as np
 
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
-from faceloom.curation._framing.composition import composition
-from faceloom.curation._framing.crop import CropWindow, choose_window_without, outside_share
-from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame, face_in
+from faceloom.curation._framing.crop import CropWindow, choose_window_without
+from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
+from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import sample_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.silhouettes import between
@@ -20,32 +17,6 @@ from faceloom.landmarks._ranks import median
 from faceloom.landmarks.landmarker import Box
 
 _MOST_TRIED = 12  # windows that decide the shape of a shot
-
-
-@dataclass(frozen=True)
-class Framed:
-    """The ``crop`` of a ``subject`` with what is ``around`` it.
-
-    Rules judge the source around the default crop, and not the picture ``in_crop``, because that decides what begun datasets
-    keep. They judge the composition of a crop that is ``composed``.
-    """
-
-    crop: CropWindow
-    subject: Subject
-    around: Surroundings
-    in_crop: bool
-    composed: bool
-
-    @cached_property
-    def statistics(self) -> dict[str, float]:
-        """Those of the face's size and place, and of what else the crop shows."""
-        crop, subject = self.crop, self.subject
-        face = (
-            face_in(crop, subject) if self.in_crop else {"outside_share": outside_share(subject.boxes, subject.content)}
-        )
-        return (
-            face | self.around.statistics(crop, subject) | (composition(crop, subject.boxes) if self.composed else {})
-        )
 
 
 def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> Framed:

@@ -35,14 +35,13 @@ _RATE_AROUND_S = 3.0
 class Trial:
     """A ``window`` in a ``shot`` of ``clip`` that is being judged.
 
-    ``crop`` is its crop, and ``others`` and ``overlays`` are the people and the overlays that it had to leave out.
+    ``crop`` is its crop, and ``around`` has what that was to leave out.
     """
 
     def __init__(self, clip: FollowedClip, shot: Span, window: Span, config: CurationConfig) -> None:
         self._clip, self._shot, self.window, self._config = clip, shot, window, config
         self._part, self._framed = slice(*window), frame_window(clip, shot, window, config)
-        self.crop, self._judged_in_crop, around = self._framed.crop, self._framed.in_crop, self._framed.around
-        self.others, self.overlays = [*(around.large or ()), *(around.passers or ())], list(around.overlays or ())
+        self.crop, self._judged_in_crop, self.around = self._framed.crop, self._framed.in_crop, self._framed.around
 
     def statistics(self) -> dict[str, float]:
         """All statistics of the window."""
@@ -90,7 +89,7 @@ class Trial:
         # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
         first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
         last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
-        return {"repeated_share": repeated_share(changes.between(first_s, last_s), fps, head)}
+        return {"repeated_share": repeated_share(changes, fps, head, (first_s, last_s))}
 
     @cached_property
     def _identity(self) -> dict[str, float]:

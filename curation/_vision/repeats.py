@@ -3,6 +3,8 @@
 A slow source may also hide in a fast file, as a webcam's 15 pictures do in a recording with 30 frames.
 """
 
+from math import inf
+
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
@@ -24,27 +26,30 @@ _CHANCE = 0.1
 """The share of frames that may look like repeats in quick, jerky motion."""
 
 
-def repeated_share(changes: Changes, fps: float, part: Box | None = None) -> float:
+def repeated_share(
+    changes: Changes, fps: float, part: Box | None = None, span_s: tuple[float, float] = (-inf, inf)
+) -> float:
     """The share of frames that would repeat the previous one, if those of ``changes`` were shown at ``fps``.
 
-    Only a ``part`` of the picture (source px) is looked at, if one is given. It is judged where it moves, so a still has
-    no repeats.
+    Only the frames in ``span_s``, with both ends, and only a ``part`` of the picture (source px) are looked at, if these are
+    given. It is judged where it moves, so a still has no repeats.
     """
-    times_s = changes.times_s
+    first, stop = changes.times_s.searchsorted(span_s[0]), changes.times_s.searchsorted(span_s[1], "right")
+    times_s = changes.times_s[first:stop]
     if times_s[-1] <= times_s[0]:
         return 0.0
     frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
-    cells = changes.change[1:] if part is None else changes.change[1:, *changes.cells(part)]
+    cells = changes.change[first + 1 : stop, *(() if part is None else changes.cells(part))]
     held = _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s)))
     return max(0.0, 1 - frames_per_s * (1 - held) / fps)
 
 
 def _motion(cells: np.ndarray) -> np.ndarray:
     """The change ``[N]``, in levels, of those ``cells[N, R, C]`` that change most over all frames."""
-    cells = cells.reshape(len(cells), -1)
-    count = max(_LEAST_CELLS, round(_LIVELIEST * cells.shape[1]))
-    liveliest = np.argsort(cells.sum(axis=0), kind="stable")[-count:]
-    return np.asarray(levels(cells[:, liveliest]).mean(axis=1))
+    total = cells.sum(axis=0)
+    count = max(_LEAST_CELLS, round(_LIVELIEST * total.size))
+    rows, columns = np.unravel_index(np.argsort(total, axis=None, kind="stable")[-count:], total.shape)
+    return np.asarray(levels(cells[:, rows, columns]).mean(axis=1))
 
 
 def _held_share(motion: np.ndarray, longest: int) -> float:

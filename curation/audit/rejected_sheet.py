@@ -213,7 +213,7 @@ def _marked(picture: np.ndarray, at: int, rule: str, trace: Trace) -> Picture:
         crop = trace.window.crop
         frame_of(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP)
     if trace.window is not None and rule in {"overlay", "passer"}:
-        for box in trace.window._overlays if rule == "overlay" else trace.window.others:
+        for box in trace.window._overlays if rule == "overlay" else trace.window._passers:
             frame_of(box, _OTHER)
     if trace.window is not None and rule in {"text", "face_text"}:
         across, down = picture.shape[1::-1]

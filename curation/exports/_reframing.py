@@ -8,9 +8,9 @@ import numpy as np
 
 from faceloom.curation._analyse.census import census_times
 from faceloom.curation._analyse.looks import Looks, look_at
-from faceloom.curation._framing.composition import composition
 from faceloom.curation._framing.crop import CropWindow, head_boxes
-from faceloom.curation._framing.export_crop import ExportConfig, choose_frame, face_in
+from faceloom.curation._framing.export_crop import ExportConfig, choose_frame
+from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.bystanders import bystanders
@@ -85,7 +85,8 @@ class Reframer:
         """The crop of the source's frames ``shown[T]`` at ``fps``, and why it cannot be used; None if it can.
 
         ``points[K, 478, 3]`` are the sample's landmarks at ``times_s[K]``. They say whose clip it is. ``meta`` has what
-        curation knew from the whole shot: the person's panel, the overlays, and neighbours who may look away here.
+        curation knew from the whole shot: the person's panel, overlays, signs, passers, and neighbours who may look
+        away here.
         """
         config, size = self._config, (probed.width, probed.height)
         looks_s = census_times(probed.pts_s[shown], fps, config)
@@ -101,15 +102,15 @@ class Reframer:
         own = [box for box, inside in zip(known, within, strict=True) if inside]
         boxes = corners(own + [face.box for face in cast.main if face is not None] or known)
         others = self._others(cast, size, content[2] * content[3], float(np.median([box.area for box in known])))
-        people = others.pop("person") + [Box(*head) for head in meta.get("others_xyxy", ())]
-        overlays = [Box(*box) for box in meta.get("overlays_xyxy", ())]
-        around = Surroundings(others, people, bodies=_bodies(looks, cast, content), overlays=overlays)
+        neighbours, overlays, signs, passers = (
+            [Box(*box) for box in meta.get(f"{kind}_xyxy", ())] for kind in ("others", "overlays", "signs", "passers")
+        )
+        people = others.pop("person") + neighbours
+        around = Surroundings(others, people, (), _bodies(looks, cast, content), overlays, signs, passers)
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         limits = config.crop.max_upscale, config.character.min_face_window_share
         crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
-        statistics = face_in(crop, subject) | around.statistics(crop, subject)
-        if self._wanted.framing == "auto":
-            statistics |= composition(crop, boxes)
+        statistics = Framed(crop, subject, around, in_crop=True, composed=self._wanted.framing == "auto").statistics
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:
