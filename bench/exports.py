@@ -25,7 +25,8 @@ def measure(dataset: Path, trainer: str, size: str) -> str:
     """One line of the result."""
     with tempfile.TemporaryDirectory() as out:
         plan = prepare(dataset, Path(out), trainer, None, CAPTION, size=size)
-        cutter = ClipCutter(str(dataset), out, plan.target, plan.record.lengths, StorageConfig(), plan.shapes)
+        how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
+        cutter = ClipCutter(str(dataset), out, *how)
         clip = next(clip for _, clips in plan.blocks_left() for clip in clips)
         loaded, began = resident_mib(), time.process_time()
         cut, _ = cutter.cut(clip)

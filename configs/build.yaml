@@ -18,6 +18,7 @@ curate:
     framing: auto                # default wide
   quality:
     grading: true                # default false; a note says how much looks ungraded
+    judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   motion:
     own: true                    # default false; what the camera does, or the noise of a small face, is no motion
   window:

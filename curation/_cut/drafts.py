@@ -228,6 +228,8 @@ def _with_video(
     for kind, boxes in avoided.items():
         if boxes:
             meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
+    if np.isfinite(whole._pictures_per_s):
+        meta["pictures_per_s"] = round(whole._pictures_per_s, 3)
     if clip.may_show is not None:
         meta["may_show"] = clip.may_show
     if probed.hdr is not None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 
 import numpy as np
 
@@ -46,6 +47,7 @@ class Candidate:
     _overlays: Sequence[Box] = ()
     _signs: Sequence[Box] = ()
     _passers: Sequence[Box] = ()
+    _pictures_per_s: float = inf
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -89,6 +91,7 @@ def _candidate(clip: FollowedClip, trial: Trial, config: CurationConfig) -> Cand
         _overlays=around.overlays or (),
         _signs=around.signs,
         _passers=around.passers or (),
+        _pictures_per_s=trial.pictures_per_s if config.quality.judge_exports else inf,
     )
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from math import isnan
+from math import inf, isnan
 
 import numpy as np
 
@@ -10,7 +10,7 @@ from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._select.framing import frame_window
 from faceloom.curation._vision.motion import MOTION_STATISTICS, own_motion, statistics_of_motion
-from faceloom.curation._vision.repeats import repeated_share
+from faceloom.curation._vision.repeats import picture_rate, repeated_share
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
@@ -81,15 +81,21 @@ class Trial:
         }
 
     @cached_property
-    def _repeats(self) -> dict[str, float]:
-        changes, fps = self._clip.changes, self._config.quality.repeat_fps
-        if changes is None or fps is None:
-            return {}
+    def pictures_per_s(self) -> float:
+        """The rate of new pictures in the source; infinite if that is not known."""
+        if (changes := self._clip.changes) is None:
+            return inf
         times_s, head = self._clip.sampling.times_s, self._framed.subject.place.head
         # The rate is the source's. Judged alone, one of many calm windows would pass by chance.
         first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _RATE_AROUND_S)
         last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _RATE_AROUND_S)
-        return {"repeated_share": repeated_share(changes, fps, head, (first_s, last_s))}
+        return picture_rate(changes, head, (first_s, last_s))
+
+    @property
+    def _repeats(self) -> dict[str, float]:
+        if self._clip.changes is None or (fps := self._config.quality.repeat_fps) is None:
+            return {}
+        return {"repeated_share": repeated_share(self.pictures_per_s, fps)}
 
     @cached_property
     def _identity(self) -> dict[str, float]:

@@ -27,6 +27,8 @@ class QualityConfig(Section):
     repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)
     """The frame rate at which ``video.max_repeated_share`` judges each window, counting also the frames that the source
     itself repeats. A build sets it to the rate of its export."""
+    judge_exports: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """Whether every export leaves out the clips that break ``video.max_repeated_share`` at its own frame rate."""
 
 
 THUMBNAIL_WIDTH = 256

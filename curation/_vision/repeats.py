@@ -26,10 +26,13 @@ _CHANCE = 0.1
 """The share of frames that may look like repeats in quick, jerky motion."""
 
 
-def repeated_share(
-    changes: Changes, fps: float, part: Box | None = None, span_s: tuple[float, float] = (-inf, inf)
-) -> float:
-    """The share of frames that would repeat the previous one, if those of ``changes`` were shown at ``fps``.
+def repeated_share(pictures_per_s: float, fps: float) -> float:
+    """The share of frames that repeat the previous one, if a source with so many pictures is shown at ``fps``."""
+    return max(0.0, 1 - pictures_per_s / fps)
+
+
+def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float, float] = (-inf, inf)) -> float:
+    """How many of the frames of ``changes`` are new pictures, per second; infinite for a single frame.
 
     Only the frames in ``span_s``, with both ends, and only a ``part`` of the picture (source px) are looked at, if these are
     given. It is judged where it moves, so a still has no repeats.
@@ -37,11 +40,10 @@ def repeated_share(
     first, stop = changes.times_s.searchsorted(span_s[0]), changes.times_s.searchsorted(span_s[1], "right")
     times_s = changes.times_s[first:stop]
     if times_s[-1] <= times_s[0]:
-        return 0.0
+        return inf
     frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
     cells = changes.change[first + 1 : stop, *(() if part is None else changes.cells(part))]
-    held = _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s)))
-    return max(0.0, 1 - frames_per_s * (1 - held) / fps)
+    return frames_per_s * (1 - _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s))))
 
 
 def _motion(cells: np.ndarray) -> np.ndarray:

@@ -1,16 +1,39 @@
-"""Finds the frames that repeat in a video that anybody made."""
+"""Finds the frames that repeat in a video: one that anybody made, or one that is being exported."""
 
 from collections import deque
+from collections.abc import Mapping
+from math import inf
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
 from faceloom.curation._vision.changes import ChangeFinder
-from faceloom.curation._vision.repeats import repeated_share
+from faceloom.curation._vision.repeats import picture_rate, repeated_share
 from faceloom.curation.exports.rows import Fault
 from faceloom.curation.footage.video import FrameReader, VideoConfig, VideoError, probe
+from faceloom.curation.rules.reasons import in_words
 
 _MOST = VideoConfig().max_repeated_share
+
+
+def share_in(path: Path, frames: int, fps: float) -> float:
+    """The share of repeats in the first ``frames`` of a video, shown at ``fps``. Raises :class:`VideoError`."""
+    probed = probe(str(path))
+    finder = ChangeFinder((probed.width, probed.height))
+    ends = np.array([0, min(frames, len(probed.pts_s)) - 1])
+    deque(FrameReader(probed)._frames_watched(ends, finder.shape, finder.add), maxlen=0)
+    share = repeated_share(picture_rate(finder.changes()), fps)
+    return round(share, 6)  # 3 of 10 must not exceed 0.3 by a rounding error
+
+
+def share_foreseen(shown: np.ndarray, meta: Mapping[str, Any], fps: int) -> float:
+    """The share of repeats in a video of the source's frames ``shown[T]`` at ``fps``, for the sample with ``meta``.
+
+    These are frames that are taken twice, or that curation has found the source to repeat.
+    """
+    twice = np.count_nonzero(np.diff(shown) == 0) / max(1, len(shown) - 1)
+    return max(float(twice), repeated_share(meta.get("pictures_per_s", inf), fps))
 
 
 def repeat_fault(path: Path, frames: int, fps: float) -> Fault | None:
@@ -19,14 +42,15 @@ def repeat_fault(path: Path, frames: int, fps: float) -> Fault | None:
     None also if they cannot be decoded, because the trainer's decoder may manage.
     """
     try:
-        probed = probe(str(path))
-        finder = ChangeFinder((probed.width, probed.height))
-        ends = np.array([0, min(frames, len(probed.pts_s)) - 1])
-        deque(FrameReader(probed)._frames_watched(ends, finder.shape, finder.add), maxlen=0)
+        share = share_in(path, frames, fps)
     except VideoError:
         return None
-    share = repeated_share(finder.changes(), fps)
     if share <= _MOST:
         return None
     what = f"at {fps:.4g} per second, {100 * share:.0f} % of the frames repeat the one before"
     return Fault(what, "learns motion that stutters", "use footage with more pictures per second")
+
+
+def too_few_frames(share: float, most: float, fps: int) -> str:
+    """Why a clip is left out that has this ``share`` of repeats at ``fps``, and not ``most`` at most."""
+    return f"too_few_frames: at {fps} per second, {in_words('too_few_frames', share, most)}"

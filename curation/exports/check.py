@@ -99,7 +99,7 @@ def _of_repeats(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
                 continue  # which is a fault of its own
             # So is a rate below the trainer's.
             fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
-            if fault := repeat_fault(video.path, _needed(video, listing), fps):
+            if fault := repeat_fault(video.path, _needed(video, _in_its_length(video, listing)), fps):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 

@@ -22,6 +22,7 @@ from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
+from faceloom.curation.exports._repeats import share_foreseen, share_in, too_few_frames
 from faceloom.curation.exports._words import Transcript, prompt
 from faceloom.curation.exports.drivers import Driver, same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
@@ -117,7 +118,8 @@ class ClipCutter:
     """Cuts clips of the dataset at ``root`` into ``out``, each into the most of ``frames`` that fit, for ``target``.
 
     Without ``shapes``, each has the crop of its sample. With the files of an ``earlier`` export, which may be none, the same
-    videos are copied from there, and each :class:`Cut` has checksums.
+    videos are copied from there, and each :class:`Cut` has checksums. With ``max_repeated_share``, a clip in which more
+    frames repeat is unfit.
     """
 
     def __init__(
@@ -129,6 +131,7 @@ class ClipCutter:
         storage: StorageConfig,
         shapes: Shapes | None = None,
         earlier: pa.Table | None = None,
+        max_repeated_share: float | None = None,
     ) -> None:
         cv2.setNumThreads(1)  # the workers already run in parallel
         self._root = location(root)
@@ -136,7 +139,7 @@ class ClipCutter:
         self._out = Path(out)
         self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
-        self._shapes, self._earlier = shapes, earlier
+        self._shapes, self._earlier, self._max_repeated_share = shapes, earlier, max_repeated_share
         self._compression = _USUAL if shapes is None else shapes.wanted.video
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
@@ -163,6 +166,7 @@ class ClipCutter:
                     self._write_driver(take)
             with clock.step("cut"):
                 written = self._copy_or_write_videos(take, track)
+                self._discard_if_it_stutters(take)
                 if "reference" in target.parts:
                     self._write_reference(take)
                 start_s = take.sound_start_s
@@ -210,6 +214,7 @@ class ClipCutter:
             shown = shown_frames(probed, meta, target.fps, self._lengths[0])
             frames = max(each for each in self._lengths if each <= len(shown))
             shown = shown[: frames + later_by(target)]
+            self._judge_repeats(share_foreseen(shown[:frames], meta, target.fps))
             landmarks_s = np.array(sample["pts_s"][: sample["n_valid"]])
             landmarks = self._field(kept, "landmarks.u16.npy")[: sample["n_valid"]]
         with clock.step("frame"):
@@ -218,6 +223,22 @@ class ClipCutter:
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
+
+    def _judge_repeats(self, share: float) -> None:
+        """Raise :class:`UnfitError` if this ``share`` of repeated frames is too large."""
+        if self._max_repeated_share is not None and share > self._max_repeated_share:
+            raise UnfitError(too_few_frames(share, self._max_repeated_share, self._target.fps))
+
+    def _discard_if_it_stutters(self, take: _Take) -> None:
+        """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
+        if self._max_repeated_share is None:
+            return
+        try:
+            self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))
+        except (UnfitError, VideoError):
+            for part in self._target.parts:
+                self._path(part, take.kept).unlink(missing_ok=True)
+            raise
 
     def _copy_or_write_videos(self, take: _Take, track: NDArray[np.float32] | None) -> Written | None:
         """``inputs`` must name all that :meth:`_write_videos` reads."""
@@ -326,9 +347,8 @@ class ClipCutter:
     def _write_reference(self, take: _Take) -> None:
         path, data = self._path("reference", take.kept), self._bytes(take.kept, "reference.jpg")
         if self._shapes is not None:
-            data = cv2.imencode(path.suffix, self._reference(take)[..., ::-1], [cv2.IMWRITE_JPEG_QUALITY, 95])[
-                1
-            ].tobytes()
+            quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
+            data = cv2.imencode(path.suffix, self._reference(take)[..., ::-1], quality)[1].tobytes()
         elif path.suffix == ".png":
             data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
         write_atomic(path, data)

@@ -102,6 +102,8 @@ class ExportPlan:
     shapes: Shapes | None = None
     notes: tuple[str, ...] = ()
     """What the selection has chosen."""
+    max_repeated_share: float | None = None
+    """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
 
     @property
     def target(self) -> Target:
@@ -197,7 +199,8 @@ def prepare(
     parts = base.manifest.blocks
     shapes = None if crops is None else Shapes(crops, config)
     total, notes = sum(samples.values()), choice.notes if choice else ()
-    return ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes)
+    repeats = config.video.max_repeated_share if config.quality.judge_exports else None
+    return ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
 
 
 def _chosen(

@@ -88,9 +88,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
         earlier = self._checksums and ray.put(self._checksums.earlier)
-        start = partial(
-            worker.remote, *folders, plan.target, plan.record.lengths, StorageConfig(), plan.shapes, earlier
-        )
+        how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, earlier, plan.max_repeated_share
+        start = partial(worker.remote, *folders, *how)
         return self._one_pool(
             "export",
             plan.blocks_left(),

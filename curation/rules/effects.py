@@ -177,6 +177,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=frozenset({STATISTICS["frozen_share"].name}),
     ),
     Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
+    Effect(("quality.judge_exports",), "sample", "decides whether an export leaves out clips whose frames repeat"),
     Effect(("character.rejoin",), "measurement", "decides which faces are one person", _measured_from("census")),
     Effect(
         ("quality.repeat_fps",),

@@ -51,7 +51,10 @@ def speech(late_s=0.0):
 
 
 def film(path, frames, sound=None):
-    videos.write(path, list(frames), rate=FPS, sound=sound)
+    """With a blend after each frame, because LTX-2 needs more than 12 pictures per second."""
+    blends = (frames.astype(np.uint16) + np.concatenate([frames[1:], frames[-1:]])) // 2
+    doubled = np.stack([frames, blends.astype(np.uint8)], axis=1).reshape(-1, *frames.shape[1:])
+    videos.write(path, list(doubled), rate=2 * FPS, sound=sound)
 
 
 def outcomes(export):
@@ -123,8 +126,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert {clip for (clip,) in heard} == {right, alone, late}
     assert "no words in 3 of 3 prompts" in told
     assert "not checked" not in told
-    # Only by its headers, because half of the frames repeat if footage with 12 per second is exported with 24.
-    assert run("export-clips", export, "--for", "ltx2", "--check", "--headers-only")[0] == 0
+    assert run("export-clips", export, "--for", "ltx2", "--check")[0] == 0
 
     # The man on the right is found by his place, and goes from everything.
     encoded = faceloom("encode", dataset, "--config", "demo", "--set", "run.workers=1").stdout

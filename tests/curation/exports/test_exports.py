@@ -76,7 +76,8 @@ def dataset_of(tmp_path, times=None, *, more=None, clips=None, start=0.4, sound=
 def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None, size=None):
     """What the command does, in this process. Returns the rows of ``outcomes/`` and what is printed."""
     plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size)
-    cutter = ClipCutter(str(dataset), str(out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes)
+    how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
+    cutter = ClipCutter(str(dataset), str(out), *how)
     for part, clips in plan.blocks_left():
         cuts = [cutter.cut(clip)[0] for clip in clips]
         write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter))

@@ -117,13 +117,24 @@ def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
     assert x + w <= 130 if meta["panel_xywh"][0] < 65 else x >= 130
 
 
-def test_a_new_crop_leaves_out_a_neighbour_whom_only_curation_saw(man, tmp_path):
+@pytest.mark.parametrize("known", ["others_xyxy", "passers_xyxy"])
+def test_a_new_crop_leaves_out_somebody_whom_only_curation_saw(man, tmp_path, known):
     wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
     config = configs.load(CurationConfig, "demo", CHEAP)
-    dataset, _ = curated(tmp_path, wide, config, others_xyxy=[[300, 20, 360, 100]])
+    dataset, _ = curated(tmp_path, wide, config, **{known: [[300, 20, 360, 100]]})
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="384x160,128x128")
     x, _, w, _ = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
     assert x + w <= 300
+
+
+def test_a_new_crop_leaves_out_a_sign_only_if_that_costs_nothing(man, tmp_path):
+    wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
+    config = configs.load(CurationConfig, "demo", CHEAP)
+    beside, on_the_chin = [270, 10, 300, 30], [170, 100, 200, 120]
+    dataset, _ = curated(tmp_path, wide, config, signs_xyxy=[beside, on_the_chin])
+    (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="224x128")
+    x, y, w, h = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
+    assert (x + w <= 270, y + h >= 120) == (True, True)
 
 
 def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):

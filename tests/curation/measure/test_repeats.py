@@ -7,7 +7,7 @@ import pytest
 
 from faceloom.building._recipe import Recipe
 from faceloom.curation._vision.changes import ChangeFinder
-from faceloom.curation._vision.repeats import repeated_share
+from faceloom.curation._vision.repeats import picture_rate, repeated_share
 from faceloom.curation.exports.targets import TARGETS
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.landmarks.landmarker import Box
@@ -31,23 +31,29 @@ def changes_of(path):
 def test_the_share_is_that_of_the_frames_without_a_new_picture(man, tmp_path, pictures, frames):
     changes = changes_of(recorded(man, tmp_path / "a.mp4", pictures, frames))
     for fps in (16, 24, 30):
-        assert repeated_share(changes, fps) == pytest.approx(max(0, 1 - pictures / fps), abs=0.05)
+        assert repeated_share(picture_rate(changes), fps) == pytest.approx(max(0, 1 - pictures / fps), abs=0.05)
 
 
 def test_24_pictures_in_30_frames_suit_a_trainer_with_30(man, tmp_path):
-    assert repeated_share(changes_of(recorded(man, tmp_path / "a.mp4", 24, 30)), 30) < 0.25
+    assert picture_rate(changes_of(recorded(man, tmp_path / "a.mp4", 24, 30))) > 22.5
 
 
 def test_a_still_and_a_pause_are_no_slow_source(man, tmp_path):
     for shown in (np.zeros(90, int), np.r_[0:30, [30] * 45, 30:60]):
-        assert repeated_share(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30)), 24) == 0
+        assert picture_rate(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30))) >= 24
 
 
 def test_a_slow_webcam_is_found_beside_a_smooth_picture(man, tmp_path):
     both = np.concatenate([man[np.arange(90) // 2 * 2], man[:90]], axis=2)
     changes, width = changes_of(videos.write(tmp_path / "a.mp4", both, rate=30)), man.shape[2]
-    slow, smooth = (repeated_share(changes, 30, Box(x + 40, 20, x + 140, 120)) for x in (0, width))
-    assert (slow, smooth) == pytest.approx((0.5, 0), abs=0.05)
+    slow, smooth = (picture_rate(changes, Box(x + 40, 20, x + 140, 120)) for x in (0, width))
+    assert (slow, smooth) == pytest.approx((15, 30), abs=1.5)
+
+
+def test_only_the_frames_of_a_span_count(man, tmp_path):
+    changes = changes_of(videos.write(tmp_path / "a.mp4", man[np.r_[0:60, np.arange(60, 120) // 2 * 2]], rate=30))
+    rates = [picture_rate(changes, span_s=span_s) for span_s in ((0, 1.9), (2, 4))]
+    assert rates == pytest.approx([30, 15], abs=1.5)
 
 
 def test_a_build_judges_at_its_trainers_rate_and_takes_24_per_second_for_each():
