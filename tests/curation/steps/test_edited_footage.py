@@ -164,7 +164,7 @@ def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk
     for at, frame in enumerate(frames):
         write(frame, "UNIVERSITY", 255 + round(6 * np.sin(at / 9)), 262 + round(4 * np.cos(at / 7)), 0.7)
         write(frame, "EXIT", 385, 120, 0.7)
-    assert len(select(frames).chosen) == 3
+    assert [bool(each.window._signs) for each in select(frames).chosen] == [True] * 3  # for a later export
 
 
 def test_blurred_filler_is_no_part_of_the_picture(select, talk):
