@@ -59,6 +59,8 @@ _CLEAR_PX, _CLEAR_LEVEL = 160.0, 80.0
 of 75 px, seems to turn by up to 14°. The level is that of the skin's brightest channel."""
 _STILL_LIPS_CM = 0.4
 """Twice the noise. If the lips move more, the person is not motionless, however small."""
+_STILL_EXPRESSION = 0.022
+"""Half as much again as the noise. A face that neither blinks nor speaks may be a photo, which tilts with the camera."""
 
 MOTION_STATISTICS = (
     "yaw_range_deg",
@@ -134,14 +136,14 @@ def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float
     The face is ``face_px`` high in the source, and its ``skin[T, P, 3]`` is RGB, NaN without a face.
     """
     turn = max(map(_range, head_pose_deg(_as_seen(pose)).T[:2]))
-    head = max(turn, min(statistics["roll_range_deg"], _MOST_TILT * turn))
-    error = 0.0
+    tilt, error = min(statistics["roll_range_deg"], _MOST_TILT * turn), 0.0
     if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        tilt *= statistics["expression_activity"] >= _STILL_EXPRESSION
         light = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
         error = max(0.0, _CLEAR_PX / max(1.0, face_px * min(1.0, light / _CLEAR_LEVEL)) - 1)
     own = {
         **statistics,
-        "head_range_deg": max(0.0, head - error * _DEFAULTS.min_head_range_deg),
+        "head_range_deg": max(0.0, max(turn, tilt) - error * _DEFAULTS.min_head_range_deg),
         "expression_activity": max(0.0, statistics["expression_activity"] - error * _DEFAULTS.min_expression_activity),
     }
     return own | {"motion_score": motion_score(own)}

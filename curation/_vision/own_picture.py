@@ -30,18 +30,23 @@ def own_picture(edges: InsetFinder, face: Box, panel: Region, content: Region) -
     own = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
     columns, rows = edges._standing(edges._across, 1), edges._standing(edges._along, 0).T
     detail = (edges._across + edges._along) / edges._looks
-    left, right, top, bottom = outer.tolist()  # the panel may end at one of the filler's two seams
+    left, right, top, bottom = outer.tolist()  # the panel may end at some of the seams
     left, right = _between_filler(columns[top:bottom], detail[top:bottom], left, right, own[:2])
     top, bottom = _between_filler(rows[left:right], detail.T[left:right], top, bottom, own[2:])
-    left, right, top, bottom = np.clip([left, right, top, bottom], start[[0, 0, 2, 2]], start[[1, 1, 3, 3]]).tolist()
-    bounds = _inset(columns, rows, edges._grey, (left, right, top, bottom), own)
-    if bounds == (left, right, top, bottom) and edges._first is not None:
-        bounds = _moving_inset((edges._first, edges._grey), bounds, own)
+    within = _clipped((left, right, top, bottom), start)
+    bounds = _inset(columns, rows, edges._grey, within, own)
+    if bounds == within and edges._first is not None:
+        bounds = _clipped(_moving_inset((edges._first, edges._grey), tuple(outer.tolist()), own), np.array(within))
     if bounds == tuple(start):
         return panel
     bounds = _without_bars(edges._grey, bounds, own)
     x0, x1, y0, y1 = np.where(start == bounds, whole, np.round(np.array(bounds) / edges._scale)).astype(int).tolist()
     return x0, y0, x1 - x0, y1 - y0
+
+
+def _clipped(bounds: Bounds, within: np.ndarray) -> Bounds:
+    left, right, top, bottom = np.clip(bounds, within[[0, 0, 2, 2]], within[[1, 1, 3, 3]]).tolist()
+    return left, right, top, bottom
 
 
 def _between_filler(lines: np.ndarray, detail: np.ndarray, low: int, high: int, face: np.ndarray) -> tuple[int, int]:

@@ -35,7 +35,12 @@ def test_a_camera_that_moves_is_no_motion(angles):
 
 @pytest.mark.parametrize("angles", [(5, 0, 0), (0, 5, 0), (2, 0, 5)], ids=["turn", "nod", "tilt"])
 def test_a_head_that_moves_counts_also_in_a_pan(angles):
-    assert moves(head=angles) == moves(head=angles, camera=(6, 0, 0)) == (True, True)
+    blinking = {"head": angles, "expression": 0.05}
+    assert moves(**blinking) == moves(**blinking, camera=(6, 0, 0)) == (True, True)
+
+
+def test_a_face_without_any_expression_that_tilts_is_a_photo():
+    assert moves(head=(2, 0, 5)) == (True, False)
 
 
 @pytest.mark.parametrize("face", [{"face_px": 75}, {"level": 30}], ids=["small", "dark"])
