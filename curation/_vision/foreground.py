@@ -11,6 +11,7 @@ from faceloom.landmarks.landmarker import Box
 
 _WIDTH = 160
 _BLACK = 22  # levels, of the brightest channel
+_BLUR = 3  # px, for the outline of what is out of focus
 _BELOW = 0.5  # in faces below the chin. What reaches higher is the person's own jacket, or the room.
 _LEAST_AREA = 0.3  # in faces
 
@@ -25,7 +26,7 @@ def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
     bottom = int(lit.max(initial=0)) + 1  # above a black bar
     _, _, rects, _ = cv2.connectedComponentsWithStats((small[:bottom] <= _BLACK).astype(np.uint8))
     found = [
-        Box(x * scale, (y - 1) * scale, (x + width) * scale, len(frame))
+        Box(x * scale, (y - _BLUR) * scale, (x + width) * scale, len(frame))
         for x, y, width, height, area in rects[1:].tolist()
         if y + height == bottom
         and y * scale >= face.y1 + _BELOW * face.height

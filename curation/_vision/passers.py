@@ -15,9 +15,12 @@ from faceloom.landmarks.landmarker import Box
 _MOVING, _CAMERA = 6.0, 2.0  # levels per frame at 30 fps: of a cell, and of half of all cells
 _OWN = np.array([-1.0, -0.7, 1.0, 1000.0])  # the person's own place beyond the face's box, in its widths and heights
 _LEAST_AREA, _LEAST_WAY, _ARM = 2.0, 2.0, 3.5  # in faces. The person's own arm is smaller, and nearer.
-_STEADY = 0.9  # correlation of place and time; neighbours who sway go back and forth
+_STEADY, _BRIEF = (
+    0.9,
+    0.6,
+)  # correlation of place and time, since neighbours sway back and forth; and within a few frames
 _LEAST_S, _MOST_S = 0.2, 6.0
-_LEAST_FRAMES = 3  # on one side of a close-up
+_LEAST_FRAMES = 2  # on one side of a close-up
 _STEP_S = 0.25
 _BEHIND_S = 0.75  # for so long, somebody is hidden by the person, or cannot be told from them
 
@@ -79,11 +82,12 @@ def _sweep(cells: np.ndarray, times_s: np.ndarray, face: Box, own: Box, changes:
     crossed_s = times_s @ weights[:, columns] / weights[:, columns].sum(axis=0)
     steady = float(np.corrcoef(columns, crossed_s)[0, 1]) if len(columns) > 2 and np.ptp(crossed_s) else 0.0
     boxes = [changes.box_of(frame) for frame in cells[large]]
-    if abs(steady) < _STEADY or np.median([box.y0 for box in boxes]) > face.y1:
+    is_brief = large.sum() < _LEAST_S * changes.fps
+    if abs(steady) < (_BRIEF if is_brief else _STEADY) or np.median([box.y0 for box in boxes]) > face.y1:
         return None
     whole, middle = around(boxes), face.centre[0]
     is_long = (
-        large.sum() >= _LEAST_S * changes.fps
+        not is_brief
         and abs(boxes[-1].centre[0] - boxes[0].centre[0]) >= _LEAST_WAY * face.width
         and max(middle - whole.x0, whole.x1 - middle) >= _ARM * face.width
     )
