@@ -2,29 +2,28 @@
 
 import io
 import math
-import threading
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-import av
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation.footage._length import length_s
+from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage._remote_length import NoRanges, remote_length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.runtime.subprocesses import _Pool
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.storage.location import is_remote, location
-from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, attempts, download, plain
+from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
 LENGTHS_NAME = "lengths.npy"
 LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16
-_RANGE_BYTES = 256 << 10
-_one_copy = threading.Lock()
+_LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
 
 
 def stored_lengths(out: Path) -> NDArray[Any]:
@@ -47,49 +46,52 @@ def merged(*tables: NDArray[Any]) -> NDArray[Any]:
     return whole[np.unique(whole["clip"], return_index=True)[1]]
 
 
-def read_lengths(clips: Sequence[Clip], storage: StorageConfig, trusted_below_s: float) -> list[float]:
-    """The seconds that the files have of the spans of ``clips``; NaN where a file cannot be read. Reads in parallel."""
-    paths = list(dict.fromkeys(clip.path for clip in clips))
-    with ThreadPoolExecutor(_READERS) as readers:
-        found = dict(zip(paths, readers.map(lambda path: _of_file(path, storage, trusted_below_s), paths), strict=True))
-    return [
-        math.nan if (whole_s := found[clip.path]) is None else max(0.0, min(whole_s, clip.t1_s or whole_s) - clip.t0_s)
-        for clip in clips
-    ]
+class LengthReader:
+    """Reads the lengths of files in other processes, since a file can crash the demuxer or hang. Close it afterwards.
 
+    A file that takes more than ``deadline_s`` has no length. See :func:`length_s` for ``trusted_below_s``.
+    """
 
-def _of_file(path: str, storage: StorageConfig, trusted_below_s: float) -> float | None:
-    """None for any fault of the file or the storage. A worker will meet it again, and record it."""
-    try:
-        where = location(path)
-        if not is_remote(where):
-            return length_s(str(where), trusted_below_s) if where.is_file() else None
+    def __init__(self, storage: StorageConfig, trusted_below_s: float, deadline_s: float) -> None:
+        self._storage, self._deadline_s = storage, deadline_s
+        self._local = _Pool(partial(local_length_s, trusted_below_s=trusted_below_s))
+        self._remote = _Pool(partial(remote_length_s, storage=storage, trusted_below_s=trusted_below_s))
+
+    def lengths(self, clips: Sequence[Clip]) -> list[float]:
+        """The seconds that the files have of the spans of ``clips``; NaN where a file cannot be read.
+
+        A worker will meet that fault again, and record it.
+        """
+        places = {clip.path: location(clip.path) for clip in clips}
+        remote = [path for path, where in places.items() if is_remote(where)]
+        local = [path for path, where in places.items() if not is_remote(where)]
+        found = dict(zip(local, self._of_files([str(places[path].absolute()) for path in local]), strict=True))
+        answers = self._remote.map(remote, _readers(len(remote), _REMOTE_FILES), self._deadline_s)
+        for path, answer in zip(remote, list(answers), strict=True):
+            found[path] = self._of_copy(places[path]) if isinstance(answer, NoRanges) else answer
+        return [
+            math.nan
+            if (whole_s := found[clip.path]) is None
+            else max(0.0, min(whole_s, clip.t1_s or whole_s) - clip.t0_s)
+            for clip in clips
+        ]
+
+    def close(self) -> None:
+        """End the processes."""
+        self._local.close()
+        self._remote.close()
+
+    def _of_files(self, paths: Sequence[str]) -> list[float | None]:
+        return list(self._local.map(paths, _readers(len(paths), _LOCAL_FILES), self._deadline_s))
+
+    def _of_copy(self, where: Path) -> float | None:
         try:
-            return Attempts(storage).run(f"reading {where}", lambda: _by_ranges(where, storage, trusted_below_s))
-        except _NoRanges:
-            with _one_copy, attempts(storage) as transfers:
-                download(where, copy := transfers.scratch.file(), storage.source_mib << 20)
-                return length_s(str(copy), trusted_below_s)
-    except (av.FFmpegError, OSError, ValueError, OverflowError, TooLarge, UserError):
-        return None
-
-
-class _NoRanges(Exception):
-    """The server sends only whole files."""
-
-
-def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | None:
-    with where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)) as file:
-        size = getattr(file, "size", None)
-        if size is None or not file.seekable():
-            raise _NoRanges
-        if size > storage.source_mib << 20:
+            with attempts(self._storage) as transfers:
+                download(where, copy := transfers.scratch.file(), self._storage.source_mib << 20)
+                return self._of_files([str(copy)])[0]
+        except (OSError, ValueError, TooLarge, UserError):
             return None
-        if "https" in where.fs.protocol:
-            try:
-                file.seek(max(0, size - 1))
-                file.read(1)
-            except ValueError:  # fsspec's answer if a range comes back as the whole file
-                raise _NoRanges from None
-            file.seek(0)
-        return length_s(file, trusted_below_s)
+
+
+def _readers(files: int, each: int) -> int:
+    return min(_READERS, 1 + files // each)

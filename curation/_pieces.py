@@ -5,6 +5,7 @@ The pieces of a clip depend on that clip alone. Its last piece ends where the cl
 
 import math
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import compress
 from pathlib import Path
@@ -14,7 +15,7 @@ import numpy as np
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom.curation._lengths import LENGTH, merged, read_lengths, stored_lengths
+from faceloom.curation._lengths import LENGTH, LengthReader, merged, stored_lengths
 from faceloom.curation.additions import _READ_CLIPS, _ids
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import _LONGEST_H
@@ -96,12 +97,13 @@ def cut(
     step_s, known_ids = piece_s(config), np.ascontiguousarray(known["clip"])
     found, ids, seconds, unread, is_cut = [known], [], [], 0, False
     file = current().scratch.file(".parquet")
-    with pq.ParquetWriter(file, SCHEMA) as writer:
+    reader = LengthReader(config.storage, _UNCUT * step_s, config.run.face.deadline_s)
+    with closing(reader), pq.ParquetWriter(file, SCHEMA) as writer:
         for clips in manifest.blocks(_READ_CLIPS, limit):
             table, missing = _looked_up(clips, known, known_ids, _UNCUT * step_s, taken_down)
             asked = missing[: int(min(most_read, len(missing)))]
             most_read, unread = most_read - len(asked), unread + len(missing) - len(asked)
-            table["seconds"][asked] = read_lengths([clips[at] for at in asked], config.storage, _UNCUT * step_s)
+            table["seconds"][asked] = reader.lengths([clips[at] for at in asked])
             # A copy stays whole, also when its original has left the manifest.
             copies = [at for at, clip in enumerate(clips) if clip.duplicate_of and not table["seconds"][at]]
             found.append(table[asked + copies])

@@ -343,8 +343,8 @@ class _Tar:
     def open(self) -> "_Tar":
         return self
 
-    def __del__(self) -> None:
-        os.close(self.descriptor)
+    def __del__(self, close: Callable[[int], None] = os.close) -> None:  # at exit, the name os may be gone
+        close(self.descriptor)
 
 
 @dataclass(frozen=True)

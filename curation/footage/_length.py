@@ -1,6 +1,6 @@
 """How long a video is, from its header and its last packets, without reading the rest."""
 
-import os
+from pathlib import Path
 from typing import BinaryIO
 
 import av
@@ -9,6 +9,16 @@ from faceloom.curation.footage.containers import _demuxed, _open_stream, _pictur
 
 _END_S = (0.0, 15.0)
 """How long before the stated end reading begins, in turn. A seek to the very end may find no packet."""
+FAULTS = (av.FFmpegError, OSError, ValueError, OverflowError)
+"""What a bad file raises."""
+
+
+def local_length_s(path: str, trusted_below_s: float) -> float | None:
+    """As :func:`length_s`; None for any fault of the file."""
+    try:
+        return length_s(path, trusted_below_s) if Path(path).is_file() else None
+    except FAULTS:
+        return None
 
 
 def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None:
@@ -18,7 +28,7 @@ def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None
     end. The header of an MP4 file is trusted if it says less than ``trusted_below_s``. Of recordings that were joined byte by
     byte, only the last clock is seen. Raises ``av.FFmpegError``, and the errors of ``file``.
     """
-    if isinstance(file, str) and os.path.splitext(file)[1].lower() in (".mp4", ".mov", ".m4v"):  # noqa: PTH122
+    if isinstance(file, str) and Path(file).suffix.lower() in (".mp4", ".mov", ".m4v"):
         try:
             with open_footage(file, decode=False) as container:
                 if "mp4" in container.format.name:

@@ -6,7 +6,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from multiprocessing.connection import Connection, wait
 from types import ModuleType
 from typing import Any, Generic, TypeVar
@@ -29,32 +29,50 @@ def apart(
     At most ``workers`` processes run at a time, and each calls ``start`` first. ``work`` and ``start`` must be picklable, and
     ``work`` must not raise.
     """
-    waiting = deque(enumerate(items))
-    results: dict[int, ResultT | None] = {}
-    busy: list[_Worker[ItemT, ResultT]] = []
-    idle: list[_Worker[ItemT, ResultT]] = []
-    try:
-        for wanted in range(len(items)):
-            while wanted not in results:
-                while waiting and len(busy) < workers:
-                    worker = idle.pop() if idle else _Worker(work, start)
-                    worker.give(*waiting.popleft())
-                    busy.append(worker)
-                answered = wait([worker.connection for worker in busy], _LOOK_S)
-                for worker in list(busy):
-                    if worker.connection in answered:
-                        results[worker.number], lives = worker.answer()
-                        (idle if lives else []).append(worker)
-                    elif time.monotonic() - worker.since > deadline_s:
-                        results[worker.number] = None
-                        worker.kill()
-                    else:
-                        continue
-                    busy.remove(worker)
-            yield results.pop(wanted)
-    finally:
-        for worker in [*busy, *idle]:
-            worker.kill()
+    with closing(_Pool(work, start)) as pool:
+        yield from pool.map(items, workers, deadline_s)
+
+
+class _Pool(Generic[ItemT, ResultT]):
+    """The processes of :func:`apart`, for several calls. They start when they are needed, and end with the pool."""
+
+    def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
+        self._work, self._start = work, start
+        self._idle: list[_Worker[ItemT, ResultT]] = []
+
+    def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:
+        """As :func:`apart`."""
+        waiting = deque(enumerate(items))
+        results: dict[int, ResultT | None] = {}
+        busy: list[_Worker[ItemT, ResultT]] = []
+        idle = self._idle = [worker for worker in self._idle if worker.lives]
+        try:
+            for wanted in range(len(items)):
+                while wanted not in results:
+                    while waiting and len(busy) < workers:
+                        worker = idle.pop() if idle else _Worker(self._work, self._start)
+                        worker.give(*waiting.popleft())
+                        busy.append(worker)
+                    answered = wait([worker.connection for worker in busy], _LOOK_S)
+                    for worker in list(busy):
+                        if worker.connection in answered:
+                            results[worker.number], lives = worker.answer()
+                            (idle if lives else []).append(worker)
+                        elif time.monotonic() - worker.since > deadline_s:
+                            results[worker.number] = None
+                            worker.kill()
+                        else:
+                            continue
+                        busy.remove(worker)
+                yield results.pop(wanted)
+        finally:
+            for worker in busy:
+                worker.kill()
+
+    def close(self) -> None:
+        """End the processes."""
+        while self._idle:
+            self._idle.pop().kill()
 
 
 class Child:
@@ -124,6 +142,7 @@ def _script_hidden() -> Iterator[None]:
 
 
 def _serve(connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole group, and the parent answers it
     if start is not None:
         start()
     while True:

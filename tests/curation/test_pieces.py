@@ -37,7 +37,7 @@ class Footage:
         (self.folder / name).touch()
         return Clip("test", name, str(self.folder / name), **more)
 
-    def length_s(self, path, _trusted_below_s):
+    def length_s(self, path):
         self.read.append(name := path.rpartition("/")[2])
         return None if name == "broken" else float(name.partition("_")[0])
 
@@ -53,7 +53,7 @@ class Footage:
 @pytest.fixture
 def footage(tmp_path, monkeypatch):
     made = Footage(tmp_path)
-    monkeypatch.setattr(_lengths, "length_s", made.length_s)
+    monkeypatch.setattr(_lengths.LengthReader, "_of_files", lambda _, paths: [*map(made.length_s, paths)])
     return made
 
 

@@ -4,6 +4,8 @@ import logging
 import multiprocessing
 import os
 import pickle
+import subprocess
+import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
@@ -381,3 +383,14 @@ def test_a_record_that_was_changed_is_refused(tmp_path: Path) -> None:
 def test_a_remote_dataset_needs_a_cache() -> None:
     with pytest.raises(UserError, match="give the dataset a cache"):
         ShardedDataset("s3://bucket/dataset", ["pose.npy"])
+
+
+def test_a_script_whose_dataset_is_alive_at_exit_ends_quietly(dataset: Path) -> None:
+    """A module that is torn down after the reader's holds it, as with a cache of a library."""
+    script = (
+        "import os, sys; from faceloom.shards import reader\n"
+        "data = reader.ShardedDataset(sys.argv[1], ['meta.json']); list(data)\n"
+        "os.kept = data, reader"
+    )
+    done = subprocess.run([sys.executable, "-c", script, str(dataset)], capture_output=True, text=True, check=True)
+    assert "Exception ignored" not in done.stderr

@@ -3,9 +3,11 @@
 import os
 import re
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from pathlib import Path, PurePosixPath
+from typing import Any, TypeVar, cast
 
 from faceloom.curation.manifest._lists.notation import TIMECODE
 from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, read_tree
@@ -13,6 +15,7 @@ from faceloom.errors import UserError
 from faceloom.inputs._json_rows import KEY
 from faceloom.inputs.cell_values import file_path
 from faceloom.inputs.tables import BadCell, Row
+from faceloom.runtime.subprocesses import _Pool
 from faceloom.storage.location import is_remote
 
 _YOUTUBE = re.compile(
@@ -22,6 +25,8 @@ _YOUTUBE = re.compile(
 )
 _SECTION = re.compile(r"([\w-]{11})_(?:\d+|NA)_(\d+\.\d{3})_(\d+\.\d{3})", re.ASCII)
 """How TalkVid's script names a clip: YouTube id, number, start and end."""
+_DEADLINE_S = 60.0
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -39,8 +44,8 @@ class Videos:
     def __init__(self, folder: Path, heading: str) -> None:
         self._folder = folder
         self._heading = heading
-        self._header = lru_cache(1024)(_read_header)
-        self._size = lru_cache(1024)(_read_size)
+        self._header = lru_cache(1024)(_header_of)
+        self._size = lru_cache(1024)(_size_of)
 
     def clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
         """The file that holds this span of the row's video, and the span in that file. Raises :class:`BadCell`."""
@@ -116,39 +121,26 @@ def _youtube_id(text: str) -> str | None:
     return (found[1] or found[2]) if found else None
 
 
-def _read_size(path: Path) -> tuple[float, float] | None:
-    import av
+def _header_of(path: Path) -> Header:
+    from faceloom.curation.footage._header import stated_times
 
-    from faceloom.curation.footage.containers import open_footage
-
-    try:
-        if not path.is_file():
-            return None
-        with open_footage(str(path)) as container:
-            stream = container.streams.video[0]
-            frame = next(container.decode(stream))  # only a frame tells its rotation
-            width, height = frame.width * float(stream.sample_aspect_ratio or 1), frame.height
-            return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
-    except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
-        return None
+    duration_s, fps, timecodes = _apart(stated_times, path) or (None, None, [])
+    return Header(duration_s, fps, next(filter(TIMECODE.fullmatch, timecodes), None))
 
 
-def _read_header(path: Path) -> Header:
-    import av
+def _size_of(path: Path) -> tuple[float, float] | None:
+    from faceloom.curation.footage._header import shown_size
 
-    from faceloom.curation.footage.containers import open_footage
+    return _apart(shown_size, path)
 
-    try:
-        if not path.is_file():  # opening a pipe would wait forever
-            return Header()
-        with open_footage(str(path)) as container:
-            rate = container.streams.video[0].guessed_rate
-            tags = [container.metadata, *(stream.metadata for stream in container.streams)]
-            timecodes = (value for each in tags for key, value in each.items() if key.lower() == "timecode")
-            return Header(
-                container.duration / av.time_base if container.duration else None,
-                float(rate) if rate else None,
-                next(filter(TIMECODE.fullmatch, timecodes), None),
-            )
-    except (av.FFmpegError, OSError, ValueError, IndexError):
-        return Header()
+
+def _apart(read: Callable[[str], _T], path: Path) -> _T | None:
+    """None if the file crashes the demuxer or hangs. Curation will meet that again, and record it."""
+    (found,) = _pool(read, os.getpid()).map([str(path.absolute())], 1, _DEADLINE_S)
+    return cast("_T | None", found)
+
+
+@cache
+def _pool(read: Callable[[str], Any], _process: int) -> _Pool[str, Any]:
+    """One for all lists. A forked process must not share it."""
+    return _Pool(read)

@@ -3,13 +3,14 @@
 import math
 import struct
 import threading
+from contextlib import closing
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import numpy as np
 import pytest
 
-from faceloom.curation._lengths import read_lengths
+from faceloom.curation._lengths import LengthReader
 from faceloom.curation.manifest.clips import Clip
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
@@ -21,7 +22,8 @@ def forty_seconds(path, **options):
 
 
 def length_s(path, trusted_below_s=10):
-    return read_lengths([Clip("test", "a", str(path))], StorageConfig(), trusted_below_s)[0]
+    with closing(LengthReader(StorageConfig(), trusted_below_s, 300)) as reader:
+        return reader.lengths([Clip("test", "a", str(path))])[0]
 
 
 @pytest.mark.parametrize(
