@@ -28,6 +28,9 @@ curate:
     own_turns: true              # default false; for a later export, since a sample alone is too short to judge sync
     fix_sync: true               # default false; audio that is out of sync is shifted
     max_unfixed_ms: 120          # default none
+  beside:
+    captions: true               # default false; a text file with a video's name is its caption
+    downloads: true              # default false; a download's .info.json gives its licence and address
   face:
     encoder: siglip              # default patches
   run:

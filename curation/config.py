@@ -26,6 +26,7 @@ from faceloom.curation._vision.quality import QualityConfig
 from faceloom.curation._vision.shots import ShotConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
+from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.measure._loading.code import READY
 from faceloom.curation.measure._loading.own import Declaration, Own, configured, name_of
 from faceloom.curation.measure.base import Measure
@@ -134,6 +135,7 @@ class CurationConfig(Section):
     crop: CropConfig = CropConfig()
     export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
+    beside: BesideConfig = Field(BesideConfig(), exclude_if=lambda beside: beside == BesideConfig())
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()
     face: FaceConfig = FaceConfig()

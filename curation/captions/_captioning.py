@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.captions._replaced import Replaced
 from faceloom.curation.captions.sources import CaptionSource, Sample
-from faceloom.curation.captions.store import Caption, label_caption, read_captions, write_captions
+from faceloom.curation.captions.store import FROM_FILE, Caption, label_caption, read_captions, write_captions
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
@@ -78,7 +78,8 @@ class Captioning:
             for sample, label in _samples(self._root, part, taken_down):
                 if caption := before.get(sample.clip_id) or (Caption(label, _LABEL) if label else None):
                     known[sample.clip_id] = caption
-                if not caption or (self._replaced and sample.clip_id not in done):
+                outranked = caption and caption.source == FROM_FILE and self._name == "table"
+                if not caption or outranked or (self._replaced and sample.clip_id not in done):
                     samples.append(sample)
             self.open[part] = _Part(before, known, done, [sample.clip_id for sample in samples])
             yield part, samples

@@ -17,6 +17,7 @@ from faceloom.shards._format.captions import (
 __all__ = [
     "CAPTIONS_FOLDER",
     "COLUMNS",
+    "FROM_FILE",
     "SCHEMA",
     "Caption",
     "caption_texts",
@@ -24,6 +25,9 @@ __all__ = [
     "read_captions",
     "write_captions",
 ]
+
+FROM_FILE = "file"
+"""The source of a caption that lies beside its video."""
 
 
 def label_caption(labels: str | None) -> str | None:

@@ -219,6 +219,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
     Effect(("export.frames", "export.fps"), "measurement", "decides how long windows are", _measured_from("window")),
+    Effect(("beside",), "sample", "decides whether files beside a video give its caption, licence and address"),
     Effect(("export.video",), "sample", "decides how exported clips are compressed"),
     Effect(
         ("export.sizes", "export.framing", "export.seconds"),

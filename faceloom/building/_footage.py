@@ -24,7 +24,7 @@ _is_manifest = has_columns(lambda names: {"dataset", "source_key", "path", "t0_s
 
 
 def list_footage(footage: Path, manifest: Path, columns: Sequence[str] = ()) -> list[str]:
-    """Write the clips of ``footage`` to the local file ``manifest``. Returns lines about what is not among them.
+    """Write the clips of ``footage`` to the local file ``manifest``. Returns lines about videos that are not among them.
 
     ``columns`` are the values of ``--column``. Raises :class:`UserError` if there is no clip.
     """
@@ -34,7 +34,7 @@ def list_footage(footage: Path, manifest: Path, columns: Sequence[str] = ()) -> 
         kind = _FOLDER
     elif footage.suffix.lower() in VIDEO_SUFFIXES:
         kind = _VIDEO
-    elif footage.suffix.lower() == ".parquet" and not columns and _is_manifest(footage):
+    elif is_given_manifest(footage, columns):
         if is_remote(footage):
             download(footage, manifest)
         else:
@@ -45,7 +45,12 @@ def list_footage(footage: Path, manifest: Path, columns: Sequence[str] = ()) -> 
     if columns and kind is not LIST:
         raise UserError(f"--column is for a list of clips, and {footage} is not one; leave it out")
     report = ingest(kind, footage, manifest, columns=columns)
-    return [*report.ignored_lines(), *report.warning_lines()]
+    return list(report.warning_lines())
+
+
+def is_given_manifest(footage: Path, columns: Sequence[str]) -> bool:
+    """Whether ``footage`` is taken as it is."""
+    return footage.suffix.lower() == ".parquet" and not columns and footage.is_file() and _is_manifest(footage)
 
 
 def video_entries(video: Path) -> Iterator[Entry]:

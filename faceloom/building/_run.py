@@ -16,8 +16,9 @@ from rich.console import Console
 from rich.text import Text
 
 from faceloom.building._display import choice_lines, next_command, yield_lines
-from faceloom.building._footage import list_footage
+from faceloom.building._footage import is_given_manifest, list_footage
 from faceloom.building._hardware import Hardware, memory_note
+from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._reuse import EarlierBuild
@@ -91,6 +92,7 @@ class Build:
         """Print what :meth:`run` would do. Writes no file and downloads no model."""
         with self._listed() as manifest:
             self._print_plan(*self._fitted(manifest, None))
+            self._say(self._neighbours.plan_lines())
 
     def estimate(self, clips: int) -> "Budget":
         """Decide so many ``clips``, drawn from those that are left, and print the plan and what curating all will take.
@@ -133,6 +135,8 @@ class Build:
             beyond_limit = self._curate(manifest)
             if self._transcripts is not None:
                 self._transcripts.add(self._config, self._console, request.address)
+            self._neighbours.apply(request.dataset)
+            of_files = list(self._neighbours.lines())
             from faceloom.building._advice import advice_lines
             from faceloom.curation.audit.page.page import write_page
 
@@ -155,6 +159,7 @@ class Build:
         )
         if beyond_limit:
             following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
+        of_export += of_files
         self._say(["", *yield_lines(result, self._config), *looks, *voices, *of_export, *advice, f"next: {following}"])
         return result
 
@@ -168,6 +173,8 @@ class Build:
                 self._say(list_footage(footage, manifest, self._request.columns))
                 if self._earlier is not None:
                     self._earlier.refuse_renamed(manifest)
+                given = is_given_manifest(footage, self._request.columns)
+                self._neighbours = Neighbours(footage, manifest, self._config.beside, is_manifest=given)
                 yield manifest
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), str(footage))) from None

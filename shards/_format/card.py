@@ -1,12 +1,15 @@
 """The dataset card, ``README.md``: files and features for Hugging Face ``datasets``, and a description for people.
 
-It names no file of the footage and no person, and has no time stamp: equal datasets have equal cards.
+It names no file of the footage and no person, only the addresses of downloads. It has no time stamp: equal datasets have
+equal cards.
 """
 
 import hashlib
+import json
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from logging import getLogger
 from pathlib import Path
 from typing import Any
@@ -26,6 +29,8 @@ logger = getLogger("faceloom.shards.card")
 
 CARD_NAME = "README.md"
 SHARDS_CARD_NAME = ".huggingface.yaml"
+ADDRESS_LABEL = "downloaded_from"
+"""The label with the address of a download."""
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
 _MOST_SOURCES = 100
@@ -122,6 +127,11 @@ def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
     if len(sources) > 1:
         rows.append((f"all {len(sources):,}", "", *(total[name] for name in counted)))
     yield from _table(("source", "licence", *counted), rows)
+    if downloads := _downloads(root, record):
+        shown = "" if len(downloads) <= _MOST_SOURCES else f" These are {_MOST_SOURCES} of {len(downloads):,}."
+        yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
+        most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
+        yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -156,6 +166,20 @@ def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Co
                     threshold = row.get("threshold")
                     rules[_text(row["rule"]), "" if threshold is None else f"{threshold:.4g}"] += rows
     return sources, rules
+
+
+def _downloads(root: Path, record: DatasetRecord) -> Counter[tuple[str, str]]:
+    """The samples by address and licence."""
+    found: Counter[tuple[str, str]] = Counter()
+    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
+        with pq.ParquetFile(source) as file:
+            table = file.read(columns=["labels", "licence", "outcome"])
+        if "labels" in table.column_names:
+            wanted = (pc.field("outcome") == "kept") & pc.match_substring(pc.field("labels"), f'"{ADDRESS_LABEL}":')
+            for row in table.filter(wanted).to_pylist():
+                with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
+                    found[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += 1
+    return found
 
 
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:

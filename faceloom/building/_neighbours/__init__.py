@@ -1,0 +1,1 @@
+"""What lies beside the videos of a build: captions, the details of downloads, and files that are not used."""

@@ -1,0 +1,113 @@
+"""What a build does with the files beside its videos: when it lists the footage, and when the samples are made."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pyarrow.parquet as pq
+
+from faceloom.building._neighbours.captions import Source, give_captions
+from faceloom.building._neighbours.downloads import UNKNOWN, add_details
+from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
+from faceloom.building._neighbours.unused import ADVICE, Unused
+from faceloom.curation.exports._recaptioning import follow_captions
+from faceloom.curation.ledger import read_fragments
+from faceloom.curation.manifest._beside import BesideConfig
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.host._plural import counted
+from faceloom.shards.dataset import DatasetRecord, ledger_path
+
+_OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
+_OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
+_SECOND = "its video has another such file; keep one"
+_OF_LICENCE = ["dataset", "source_key", "licence"]
+
+
+class Neighbours:
+    """The files beside the videos of ``footage``, which was listed as the local file ``manifest``.
+
+    Unless the footage ``is_manifest`` itself, this adds the licences and addresses of downloads to ``manifest``. Raises
+    :class:`UserError` if that cannot be read.
+    """
+
+    def __init__(self, footage: Path, manifest: Path, config: BesideConfig, *, is_manifest: bool) -> None:
+        self._config, self._folders = config, Folders(footage)
+        self._unused = Unused(self._folders)
+        reads_details = config.downloads and not is_manifest
+        details = add_details(manifest, self._folders, self._unused) if reads_details else {}
+        self._manifest = open_manifest(manifest).file if is_manifest else manifest
+        self._captions: dict[Source, str | None] = {}
+        self._licensed: dict[Source, str] = {}
+        self._notes: list[str] = []
+        refused = {
+            CAPTION: None if config.captions else _OFF.format("beside.captions"),
+            DETAILS: None if reads_details else _OF_MANIFEST if config.downloads else _OFF.format("beside.downloads"),
+            SUBTITLES[0]: ADVICE[SUBTITLES[0]],
+        }
+        for source, video, licence in self._videos():
+            found = {kind: self._folders.beside(video, kind) for kind in refused}
+            found[CAPTION] = [path for path in found[CAPTION] if path != str(footage.absolute())]  # a list of clips
+            for kind, paths in found.items():
+                for number, path in enumerate(paths):
+                    if reason := refused[kind] or (_SECOND if number else None):
+                        self._unused.refuse(path, reason)
+                    else:
+                        self._unused.use(path)
+            if video.rpartition("/")[0] not in self._folders.unlisted:  # its caption would look deleted
+                self._captions[source] = next(iter(found[CAPTION]), None)
+            if video in details and details[video].licence == licence != UNKNOWN:
+                self._licensed[source] = licence
+
+    def plan_lines(self) -> Iterator[str]:
+        """What can be said before any caption is read."""
+        if self._config.captions and (videos := sum(map(bool, self._captions.values()))):
+            yield f"captions: {counted(videos, 'video has', 'videos have', grouped=True)} a text file"
+        yield from self.lines()
+
+    def apply(self, dataset: Path) -> None:
+        """Give the complete ``dataset``, and the export beside it, the captions as they are now."""
+        from faceloom.building._takedown import Beside
+
+        self._notes += self._late_licences(dataset)
+        if not self._config.captions:
+            return
+        done = give_captions(dataset, self._captions, self._unused)
+        if done.from_files:
+            samples = counted(done.samples, "sample", grouped=True)
+            self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
+        if done.of_long_videos:
+            self._notes.append(
+                f"note: {self._unused.some(done.of_long_videos)}: every sample of a long video gets this caption; "
+                "check that it is true of each"
+            )
+        if (export := Beside.of(dataset).export) is not None:
+            self._notes += follow_captions(dataset, export, done.changed)
+
+    def lines(self) -> Iterator[str]:
+        """What was used, and what was not."""
+        yield from self._notes
+        if unlisted := self._folders.unlisted:
+            yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
+        yield from self._unused.lines(self._manifest)
+
+    def _videos(self) -> Iterator[tuple[Source, str, str]]:
+        """The source, the path and the licence of each clip."""
+        with pq.ParquetFile(self._manifest) as file:
+            for batch in file.iter_batches(columns=["dataset", "source_key", "path", "licence"]):
+                columns = (batch[name].to_pylist() for name in ("dataset", "source_key", "path", "licence"))
+                for dataset, key, path, licence in zip(*columns, strict=True):
+                    yield (dataset, key), path, licence
+
+    def _late_licences(self, dataset: Path) -> Iterator[str]:
+        """A note if a video was decided under another licence than its file gives now."""
+        parts = range(DatasetRecord.load(dataset).manifest.blocks if self._licensed else 0)
+        late = {
+            row["source_key"]: None
+            for table in read_fragments([ledger_path(dataset, part) for part in parts], _OF_LICENCE)
+            for row in table.to_pylist()
+            if self._licensed.get((row["dataset"], row["source_key"]), row["licence"]) != row["licence"]
+        }
+        if late:
+            yield (
+                f"note: {self._unused.some(late)}: its {DETAILS} gives another licence than the dataset has recorded; "
+                "to record the new one, build into a new --out, with --reuse"
+            )

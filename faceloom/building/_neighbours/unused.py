@@ -1,0 +1,122 @@
+"""The files of the footage that a build has not used: a line for each kind, with what to do."""
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
+from faceloom.curation.exports.plan import RECORD
+from faceloom.host._plural import counted
+from faceloom.shards.dataset import RECORD_NAME
+
+_NAMED, _MOST_ENDINGS = 2, 6
+_NO_VIDEO = "no video beside it has its name"
+_KINDS = {
+    SUBTITLES: "subtitles are not read; words come from the audio, with --measure transcript",
+    (CAPTION,): f"{_NO_VIDEO}; rename it if it is a caption",
+    (DETAILS,): f"{_NO_VIDEO}; rename it if it is about one",
+    (".wav", ".mp3", ".m4a", ".aac", ".flac", ".opus", ".ogg", ".oga", ".weba", ".mka", ".aif", ".aiff", ".wma"): (
+        "audio that is paired with no video; give it the name of its video, or merge the two"
+    ),
+    (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
+    (".zip", ".rar", ".7z", ".tar", ".tgz", ".gz", ".xz"): "archives are not opened; unpack it",
+    (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
+    (".jpg", ".jpeg", ".png", ".webp", ".heic", ".avif", ".gif", ".tif", ".tiff", ".bmp", ".exr", ".dng"): (
+        "images are not read; if they are frames, encode them as a video"
+    ),
+    (".csv", ".tsv", ".xlsx", ".jsonl", ".parquet"): (
+        "a table is read only if it is given in place of the folder, or to `faceloom captions --table`"
+    ),
+}
+ADVICE = {ending: advice for endings, advice in _KINDS.items() for ending in endings}
+_CLUTTER = re.compile(r"\..*|thumbs\.db|desktop\.ini", re.IGNORECASE | re.DOTALL)
+_OUTPUTS = ("manifest.parquet", "audit.html")
+
+
+class Unused:
+    """Learns which files were used, and why others were not."""
+
+    def __init__(self, folders: Folders) -> None:
+        self._folders = folders
+        self._used: set[str] = set()
+        self._refused: dict[str, str] = {}
+
+    def use(self, path: str) -> None:
+        """Do not name the file, unless it is refused."""
+        self._used.add(path)
+
+    def refuse(self, path: str, reason: str) -> None:
+        """Name the file. ``reason`` has the cause and the fix, and is one of a few texts."""
+        self._refused.setdefault(path, reason)
+
+    def lines(self, manifest: Path) -> Iterator[str]:
+        """The list. A file counts as used if any column of the local ``manifest`` names it."""
+        left = dict.fromkeys(path for path in self._files() if path not in self._used and path not in self._refused)
+        for text in _texts(manifest) if left else ():
+            left.pop(text, None)
+            left.pop(f"{self._folders.root}/{text}", None)
+        kinds: dict[str, list[str]] = {}
+        others: Counter[str] = Counter()
+        for path, reason in self._refused.items():
+            kinds.setdefault(reason, []).append(path)
+        for path in left:
+            if advice := ADVICE.get(ending := _ending(path)):
+                kinds.setdefault(advice, []).append(path)
+            else:
+                others[ending] += 1
+        for reason, paths in kinds.items():
+            yield f"not used: {self.some(paths)}: {reason}"
+        if others:
+            counts = [f"{count:,} {self._folders.shown(ending)}" for ending, count in others.most_common(_MOST_ENDINGS)]
+            files = counted(others.total(), "other file", grouped=True)
+            more = ", …" * (len(others) > _MOST_ENDINGS)
+            yield f"not used: {files} ({', '.join(counts)}{more}); if one is a video, give it a video's extension"
+
+    def some(self, paths: Iterable[str]) -> str:
+        """The first names, and how many there are."""
+        every = list(paths)
+        more = f" and {len(every) - _NAMED:,} more" if len(every) > _NAMED else ""
+        return ", ".join(map(self._folders.shown, every[:_NAMED])) + more
+
+    def _files(self) -> Iterator[str]:
+        """All but videos, hidden files, and what Faceloom has written."""
+        folders, root = self._folders.others, self._folders.root or ""
+        ours = {folder for folder, names in folders.items() if _is_output(folder, names, folders)}
+        for folder in sorted(folders):
+            below = folder[len(root) :].split("/")
+            if any(root + "/".join(below[:depth]) in ours for depth in range(2, len(below) + 1)):
+                continue
+            if not any(name.startswith(".") for name in below):
+                skipped = _OUTPUTS if f"{folder}/dataset" in ours else ()
+                names = (name for name in folders[folder] if name not in skipped and not _CLUTTER.fullmatch(name))
+                yield from (f"{folder}/{name}" for name in names)
+
+
+def _is_output(folder: str, names: list[str], folders: Mapping[str, list[str]]) -> bool:
+    """Whether the folder is a dataset or an export."""
+    return (RECORD_NAME in names and f"{folder}/ledger" in folders) or (
+        RECORD in names and f"{folder}/outcomes" in folders
+    )
+
+
+def _ending(path: str) -> str:
+    name = path.rpartition("/")[2].lower()
+    if name.endswith(DETAILS):
+        return DETAILS
+    _, dot, ending = name.rpartition(".")
+    return ".part" if ending.startswith("part-frag") else f".{ending}" if dot else "without extension"
+
+
+def _texts(manifest: Path) -> Iterator[str]:
+    """Every text in the manifest, also in lists."""
+    with pq.ParquetFile(manifest) as file:
+        for batch in file.iter_batches():
+            for column in batch.columns:
+                cells = pc.list_flatten(column) if pa.types.is_list(column.type) else column
+                if pa.types.is_string(cells.type):
+                    yield from cells.drop_null().unique().to_pylist()

@@ -1,0 +1,55 @@
+"""Tells a caption from a transcript, and from the description of a video that is much longer than its samples."""
+
+import re
+from collections import Counter
+
+from faceloom.inputs._plain_text import one_line
+
+LONG_S = 60
+"""From this length on, a video has a dozen samples, and no detailed text is true of each."""
+_MOST_WORDS, _MOST_WORDS_IF_LONG = 600, 60
+"""Text encoders of video models read about 512 tokens. People say 120 words a minute, or more."""
+_FIX = "write in it what is seen"
+_CUE = re.compile(r"\d\s*-->\s*\d|\AWEBVTT")
+_TIMED_LINE = re.compile(r"^\W{0,3}\d{1,2}:\d\d(?!\d)", re.MULTILINE)
+_SPEAKER = re.compile(r"^\[?(\w[\w .]{0,24})\]?[:\uff1a]", re.MULTILINE)
+_LINK = re.compile(r"https?://\S|\bwww\.\w", re.IGNORECASE)
+_QUOTED = re.compile(
+    r'"[^"]*"|“[^”]*”|„[^“”]*[“”]|«[^»]*»|「[^」]*」|<d>.*?</d>|<S>.*?<E>'
+    r"|(?<!\w)['\u2018].*?['\u2019](?!\w)|(?:\bsays|\bsaying|说|說)[:,\uff1a\uff0c].*"
+)
+_SPOKEN = re.compile(
+    r"\bI\b|(?i:\b(?:me|my|our|your|ich|wir|je|nous|vous|я|мы|вы)\b|\b(?:we|you)\b(?! (?:can |also )*see))|[我你私僕]"
+)
+_UNSPACED = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff]")
+
+
+def no_caption(text: str, video_s: float) -> str | None:
+    """Why ``text`` is not the caption of a video of ``video_s`` seconds, and the fix; None if it is."""
+    line, text = one_line(text), "\n".join(text.splitlines())
+    words = _words(line)
+    if not line:
+        return f"it is empty; {_FIX}"
+    if line.startswith("{\\rtf"):
+        return "it is formatted text (RTF); save it as plain text"
+    if _CUE.search(line) or len(_TIMED_LINE.findall(text)) > 1:
+        return f"it has times, like a transcript or a list of chapters; {_FIX}"
+    speakers = Counter(_SPEAKER.findall(text))
+    unquoted = _QUOTED.sub(" ", line)
+    takes_turns = speakers.total() > 2 and len(speakers) < speakers.total()
+    if takes_turns or len(_SPOKEN.findall(unquoted)) >= max(3, _words(unquoted) / 25):
+        return f"it reads like a transcript; {_FIX}, and put spoken words in quotes"
+    if _LINK.search(unquoted):
+        return f"it has a link, like the description of an upload; {_FIX}"
+    if video_s >= LONG_S and words > _MOST_WORDS_IF_LONG:
+        return (
+            f"it has over {_MOST_WORDS_IF_LONG} words about a video of {LONG_S} s or more, and a sample shows a few "
+            "seconds; keep only what is true of each"
+        )
+    return f"it has over {_MOST_WORDS} words, too many for a caption; shorten it" if words > _MOST_WORDS else None
+
+
+def _words(line: str) -> float:
+    """Where words have no spaces, two characters count as one."""
+    spaced, characters = _UNSPACED.subn(" ", line)
+    return sum(any(map(str.isalnum, word)) for word in spaced.split()) + characters / 2
