@@ -24,6 +24,7 @@ from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.curation.audit.views import _dataset, joined, views
 from faceloom.errors import UserError
+from faceloom.inputs.cell_values import guarded
 from faceloom.shards._format.measures import usable_measures
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
@@ -41,11 +42,11 @@ class Answer:
         return [dict(zip(self.columns, map(_json_value, row), strict=True)) for row in self.rows]
 
     def as_csv(self) -> str:
-        """A header and one line per row; null is empty."""
+        """A header and one line per row; null is empty. No text is a formula to a spreadsheet."""
         text = io.StringIO()
         writer = csv.writer(text, lineterminator="\n")
         writer.writerow(self.columns)
-        writer.writerows(self.rows)
+        writer.writerows([guarded(cell) if isinstance(cell, str) else cell for cell in row] for row in self.rows)
         return text.getvalue()
 
 

@@ -50,6 +50,8 @@ _UNSPACED = (
 _SIGNS = "\u00a0‘’‚“”„«»–—…•·°€£©®™×¿¡№،؛؟"
 _SIGN_IN_A_WORD = re.compile(r"[^\W\d][‘‚„«»•°€£©®™¿¡]+[^\W\d]|[^\W\d][¿¡£]")
 _FOREIGN_WORD = re.compile(r"[^\W\x00-\x7f]{4}|\b[^\W\x00-\x7f]{2,}\b")
+_OF_UTF8 = re.compile(rb"[\xc2\xc3][\x80-\xbf]|\xe2\x80")
+"""Accents and quotes in a file that is partly UTF-8."""
 _BINARY = re.compile(r"[\x00-\x06]")
 
 
@@ -75,7 +77,7 @@ def one_line(text: str) -> str:
 
 def _of_code_page(data: bytes) -> str | None:
     scores: dict[str, int] = {}
-    for language in (*_LATIN, *_SPACED, *_UNSPACED):
+    for language in (*(() if _OF_UTF8.search(data) else _LATIN), *_SPACED, *_UNSPACED):
         try:
             text = data.decode(language.encoding)
         except UnicodeDecodeError:

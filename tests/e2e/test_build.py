@@ -34,6 +34,7 @@ def built(footage, tmp_path_factory):
     for name in ("too_short.mp4", "cut_short.mp4"):
         shutil.copy(footage[name].path, folder)
     (folder / "script.py").write_text(SCRIPT)
+    (folder / "3_times.TXT").write_text("zxq, a man in a café", "cp1252")
     done = subprocess.run(
         [sys.executable, "script.py"],
         cwd=folder,
@@ -64,6 +65,11 @@ def test_the_export_is_compressed_as_the_build_chose(built):
     clips = list((built[0] / "out/export").rglob("*.mp4"))
     assert clips
     assert all(b" subme=2 " in clip.read_bytes() and b" crf=11.0 " in clip.read_bytes() for clip in clips)  # veryfast
+
+
+def test_the_text_file_beside_a_video_is_the_prompt_of_its_clips(built):
+    prompts = [path.read_text() for path in (built[0] / "out/export/videos").glob("*.txt")]
+    assert prompts.count("zxq, a man in a café") == 2
 
 
 def test_the_script_runs_once_and_is_left_without_ray(built):
@@ -102,6 +108,8 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     assert "without --limit, which goes on with 1 more clip" in told
     assert "in 4 videos" in told  # the exported videos are no footage
     assert "in 4 samples" in told
+    assert "not used: starts.txt: no video" in told  # and nothing in the output
+    assert "not used: 1 other file (1 .py)" in told
     assert "too_short.mp4: lasts 1 s (minimum 5 s)" in told
     assert "(TruncatedVideoError) in 1 video" in told
     assert {path: path.stat().st_mtime_ns for path in before} == before
