@@ -66,9 +66,10 @@ class Folders:
         return os.fsencode(short).decode("utf-8", "backslashreplace").replace("\n", "\\n")
 
     def _add(self, folder: str, names: Sequence[str]) -> None:
-        others = sorted((name for name in names if not _is_video(name) and not is_companion(name)), reverse=True)
+        videos = set(filter(_is_video, names))
+        others = sorted((name for name in names if name not in videos and not is_companion(name)), reverse=True)
         named: dict[tuple[str, str], list[str]] = {}
-        stems = {_composed(name.rpartition(".")[0]) for name in names if _is_video(name)} if others else set()
+        stems = {_composed(name.rpartition(".")[0]) for name in videos}
         for name in others:  # .txt comes before .TXT
             if ending := _ENDING.search(name):
                 stem, kind = _composed(name[: ending.start()]), ending[0].lower()
