@@ -32,7 +32,7 @@ class Details(NamedTuple):
 
 def add_details(manifest: Path, folders: Folders, unused: Unused) -> dict[str, Details]:
     """Fill in ``licence`` and the label of the address where the local ``manifest`` has none. Returns them by video."""
-    files = {}
+    files: dict[str, str] = {}
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches(_ROWS, columns=["path"]):
             videos = batch["path"].unique().to_pylist()

@@ -58,7 +58,7 @@ class Folders:
         stem = _composed(name.rpartition(".")[0])
         stems = dict.fromkeys((_composed(name), stem, _FORMAT.sub("", stem)))
         exact = [file for each in stems for file in named.get((each, kind), ())]
-        return [f"{folder}/{file}" for file in exact or named.get((f"/{stem.casefold()}", kind), ())]
+        return [f"{folder}/{file}" for file in exact or named.get((f"/{stem.casefold()}", kind), [])]
 
     def shown(self, path: str) -> str:
         """The path as a message names it."""
