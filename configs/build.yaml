@@ -19,6 +19,8 @@ curate:
   quality:
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
+  copies:
+    keep: best                   # default all; exports and training leave out proxies and re-uploads
   motion:
     own: true                    # default false; what the camera does, or the noise of a small face, is no motion
   window:

@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
 from faceloom.config import Section, leaves, load, values
+from faceloom.curation._copies import CopiesConfig
 from faceloom.curation._features.face_tokens import FaceConfig
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._framing.crop import CropConfig
@@ -128,6 +129,7 @@ class CurationConfig(Section):
     text: TextConfig = Field(TextConfig(), exclude_if=lambda text: text == TextConfig())
     identity_check: IdentityCheckConfig = IdentityCheckConfig()
     quality: QualityConfig = QualityConfig()
+    copies: CopiesConfig = Field(CopiesConfig(), exclude_if=lambda copies: copies == CopiesConfig())
     window: WindowConfig = WindowConfig()
     motion: MotionConfig = MotionConfig()
     landmarks: LandmarksConfig = LandmarksConfig()

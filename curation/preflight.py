@@ -416,7 +416,7 @@ def inside_noise(config: MotionConfig) -> list[str]:
 def _fingerprints(config: CurationConfig) -> dict[str, str]:
     """One hash per group of fields, over everything that decides them: revision of the code, configuration and weights."""
     # A new section counts, unless it is named here.
-    choice = config.model_dump(mode="json", exclude={"landmarks", "flow", "face", "run", "storage"})
+    choice = config.model_dump(mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies"})
     landmarker = sha256_of("face_landmarker")
     detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []

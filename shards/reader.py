@@ -64,6 +64,8 @@ class ShardedDataset:
     The dataset has the samples that every layer in ``fields`` has. Samples that ``faceloom encode`` could not encode are
     not in ``len(dataset)`` but in ``excluded_count``, and a warning names them.
 
+    With ``best_copies``, it also lacks the samples of which a build has found a better copy, as in ``faceloom train``.
+
     Several threads may use it. It can be pickled and survives a fork: each process opens the files itself, at most
     ``OPEN_SHARDS`` shards at a time.
 
@@ -79,6 +81,7 @@ class ShardedDataset:
         expect: Mapping[str, str] | None = None,
         cache: ShardCache | None = None,
         ignore: Collection[str] = (),
+        best_copies: bool = False,
     ) -> None:
         files = DatasetFiles(root, cache)
         self._names = {field: _resolve(field, files, ignore) for field in fields}
@@ -88,7 +91,7 @@ class ShardedDataset:
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
-        self._join = Join.load(files, layers, expect or {})
+        self._join = Join.load(files, layers, expect or {}).without(files.worse_copies() if best_copies else {})
         self._ends = list(accumulate(self.shard_sizes))
         self._forget_files()
         if self.excluded_count:
@@ -254,7 +257,7 @@ class ShardedDataset:
         part = self._join.parts[number]
         wanted = {layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files}
         rows = {layer: self._join.rows(file, wanted[layer]) for layer, file in part.files.items()}
-        keys = shared_keys(list(rows.values()))
+        keys = tuple(key for key in shared_keys(list(rows.values())) if key not in part.skipped)
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
             raise DamageError(f"{names}: these do not have the same clips, although the dataset's records say so")

@@ -52,6 +52,7 @@ _ASKED: Mapping[str, pa.DataType] = {
     "may_show": pa.string(),
     "face_height_px": pa.float64(),
     "sharpness": pa.float64(),
+    "source_fps": pa.float64(),
 }
 
 
@@ -73,9 +74,9 @@ class Relations:
 def relate(roots: Sequence[Path], min_similarity: float = MIN_SIMILARITY) -> Relations:
     """Find the copies and the people among the kept clips of the datasets ``roots``, and write it to each of them.
 
-    Among copies, the best clip is that with the largest face, in steps of half an octave, then with the most samples, then
-    with the sharpest face. Clips may show one person if they are copies, have one name or one source, or if their
-    faces have a similarity of at least ``min_similarity``.
+    Among copies, the best clip is that with the largest face, in steps of half an octave, then with the highest frame rate,
+    the most samples and the sharpest face. Clips may show one person if they are copies, have one name or one source, or if
+    their faces have a similarity of at least ``min_similarity``.
 
     Raises :class:`UserError` if a dataset is missing, incomplete or damaged, given twice, or in use by a takedown.
     """
@@ -178,7 +179,7 @@ def clip_of(rows: pa.Table) -> pa.Array:
 
 
 def kept_clips(root: Path) -> pa.Table:
-    """The clips that have samples, with ``clip_id``, ``source``, ``person``, ``samples``, ``face_px`` and ``sharpness``.
+    """The clips with samples: ``clip_id``, ``source``, ``person``, ``samples``, ``face_px``, ``sharpness`` and ``fps``.
 
     Each track counts as a clip. ``person`` is its ``person_id`` or else ``may_show``, which also has a column. Sources and
     people begin with the name of their dataset, because they are unique only there. Raises :class:`UserError` if a fragment
@@ -204,7 +205,7 @@ def kept_clips(root: Path) -> pa.Table:
             "SELECT coalesce(track, of_clip, clip_id) AS clip_id, any_value(dataset || '/' || source_key) AS source, "
             "any_value(dataset || '/' || coalesce(nullif(person_id, ''), may_show)) AS person, count(*) AS samples, "
             "max(face_height_px) AS face_px, max(sharpness) AS sharpness, "
-            "any_value(dataset || '/' || may_show) AS may_show "
+            "any_value(dataset || '/' || may_show) AS may_show, max(source_fps) AS fps "
             "FROM ledger WHERE outcome = 'kept' GROUP BY 1 ORDER BY 1"
         ).to_arrow_table()
 
@@ -223,6 +224,7 @@ def _copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:
             clips["clip_id"].to_numpy().astype("S16"),
             -np.nan_to_num(clips["sharpness"].to_numpy()),
             -clips["samples"].to_numpy(),
+            -np.round(np.nan_to_num(clips["fps"].to_numpy())),
             -np.round(2 * np.log2(np.maximum(face, 1.0))),
         )
     )

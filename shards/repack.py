@@ -29,6 +29,7 @@ from faceloom.shards._format.signatures import copy_signatures
 from faceloom.shards._format.storage import make_folder, move_folder, parquet_source
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_stretches
+from faceloom.shards._format.worse_copies import carry_over
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import selection_of
@@ -317,6 +318,10 @@ def _write(
     written_rows[np.concatenate([np.empty(0, np.int64), *base_parts])] = True
     with_sample = pc.equal(base.rows["outcome"], base.done).to_numpy() & written_rows
     copy_signatures(base.root, out, track_of(base.rows).filter(pa.array(with_sample)))
+    part_of = np.zeros(len(base.rows), np.int32)
+    for part, numbers in enumerate(base_parts):
+        part_of[numbers] = part
+    carry_over(base.root, out, pa.table({"clip_id": base.rows["clip_id"], "part": part_of}).filter(with_sample))
     for receipt in read_receipts(base.root):
         write_receipt(out, receipt)
     written = record.model_copy(update=write_layer(base, base_parts, record.config_fingerprint) | {"continues": ()})

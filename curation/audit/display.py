@@ -115,7 +115,7 @@ def _with_numbers(verdict: Verdict, config: CurationConfig | None) -> str:
 
 def story_as_json(story: Story) -> dict[str, Any]:
     """The whole story."""
-    return {name: value for name, value in asdict(story).items() if name != "texts" or value}
+    return {name: value for name, value in asdict(story).items() if name not in ("texts", "better_copies") or value}
 
 
 def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
@@ -197,6 +197,10 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "outcome", outcome["outcome"] + words.get(outcome["outcome"], "")
     if any(asked.rule == outcome["rule"] for asked in story.rules) and outcome["value"] is not None:
         yield "reason", in_words(outcome["rule"], outcome["value"], outcome["threshold"], config)
+    if better := story.better_copies.get(clip["clip_id"]):
+        yield "copy", f"left out of exports and training; the better copy is {better}"
+    if others := {name: key for name, key in story.better_copies.items() if name != clip["clip_id"]}:
+        yield "other windows", f"{len(others)} left out as copies of {', '.join(sorted({*others.values()}))}"
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
     for lies in story.sample:
         yield lies.layer, f"{lies.file}, sample {lies.position}: {lies.nbytes} bytes at offset {lies.offset}"

@@ -25,6 +25,7 @@ from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.curation.audit.views import _dataset, joined, views
 from faceloom.errors import UserError
 from faceloom.shards._format.measures import usable_measures
+from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
 
@@ -50,12 +51,14 @@ class Answer:
 
 
 def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
-    """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry`` and, if given, ``manifest``.
+    """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry``, ``copies`` and ``manifest``.
 
     :func:`faceloom.curation.audit.views.views` describes them. Raises :class:`UserError` if the query is not one SELECT or
     fails, or if ``manifest`` does not belong to the dataset.
     """
     tables = views(dataset, manifest)
+    if "copies" in query.lower():
+        tables["copies"] = ds.dataset(read_copies(dataset))
     with (
         _stretches(dataset, query) as stretches,
         closed_database(*_with_measures(dataset, *joined(dataset, tables | stretches), query)) as connection,

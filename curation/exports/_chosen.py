@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation._clip_lengths import _ROUNDED_S
+from faceloom.curation.exports._copies import better_samples
 from faceloom.curation.exports.outcomes import read_fragment
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
@@ -66,6 +67,10 @@ def select(
     if np.any(before & ~allowed):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
     new = allowed & traits.among(pa.chunked_array(ids[decided:], pa.string()))
+    if better := better_samples(dataset):  # a worse copy would use up a part of the amounts
+        usable = set(traits.clip_id.filter(allowed).to_pylist())
+        worse = [clip for clip, samples in better.items() if usable.issuperset(samples)]
+        new &= ~traits.among(pa.chunked_array([worse], pa.string()))
     taken = choose(traits, selection, new, before) if new.any() or not decided else before
     chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
     parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)

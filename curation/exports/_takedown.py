@@ -2,7 +2,7 @@
 
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports.outcomes import (
     drivers_of,
     fragment_path,
+    is_copy,
     read_fragment,
     with_drivers,
     write_lists_of,
@@ -22,6 +23,7 @@ from faceloom.curation.ledger import read_fragments
 from faceloom.runtime import logs
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards._format.storage import file_names, remove_temporaries, write_table
+from faceloom.shards._format.worse_copies import left_out, read_copies
 from faceloom.shards.dataset import ledger_path
 
 _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
@@ -43,6 +45,7 @@ class Loss:
 def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Loss]:
     """What must go from the export ``out``. Raises :class:`UserError` if a table cannot be read."""
     taken_down, losses = kept_out(dataset), []
+    worse = _values(left_out(read_copies(dataset)), "clip_id")
     for part in _committed(out, parts):
         (ledger,) = read_fragments([ledger_path(dataset, part)], list(COLUMNS))
         ledger, rows = taken_down.without(ledger), read_fragment(out, part)
@@ -52,6 +55,8 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
         cut_again = (
             "reference" in target.parts and bool(_values(left, "source_key") & _values(gone, "source_key"))
         ) or (target.paired and _driven_by(taken_down, left, _values(ledger, "dataset")))
+        # A copy that stays takes the place of a better one that goes.
+        cut_again = cut_again or any(is_copy(row) and row["clip_id"] not in worse for row in left.to_pylist())
         if cut_again or len(gone):
             lost = rows if cut_again else gone
             losses.append(
@@ -69,15 +74,7 @@ def remove_losses(
     """
     gone = {clip for loss in losses for clip in loss.clips}
     known = {clip for part in _committed(out, parts) for clip in _values(read_fragment(out, part), "clip_id")}
-    for folder in target.packed_caches if losses else ():
-        for of_model in (out / folder).glob("*/"):
-            shutil.rmtree(of_model)  # the trainer fills it again
-    below = [str(each.relative_to(out)) for cache in target.caches for each in (out / cache).glob("*/")]
-    for folder in (*target.folders, *target.caches, *below):
-        remove_temporaries(out / folder)
-        for name in file_names(out / folder):
-            if (named := _OF_CLIP.match(name)) and (named[1] in gone or (unfinished and named[1] not in known)):
-                (out / folder / name).unlink()
+    remove_files(out, target, lambda clip: clip in gone or (unfinished and clip not in known), packed=bool(losses))
     # Rows go after their files, so that an interrupted removal finds the same losses again.
     for loss in losses:
         if loss.cut_again:
@@ -92,6 +89,19 @@ def remove_losses(
         for path in log.parent.glob(f"{log.name}*"):
             path.unlink()
     write_lists_of(out, target, frames, _committed(out, parts))
+
+
+def remove_files(out: Path, target: Target, goes: Callable[[str], bool], *, packed: bool) -> None:
+    """Delete the files of each clip whose id ``goes``, also in the trainer's caches; if ``packed``, all packed caches too."""
+    for folder in target.packed_caches if packed else ():
+        for of_model in (out / folder).glob("*/"):
+            shutil.rmtree(of_model)  # the trainer fills it again
+    below = [str(each.relative_to(out)) for cache in target.caches for each in (out / cache).glob("*/")]
+    for folder in (*target.folders, *target.caches, *below):
+        remove_temporaries(out / folder)
+        for name in file_names(out / folder):
+            if (named := _OF_CLIP.match(name)) and goes(named[1]):
+                (out / folder / name).unlink()
 
 
 def _committed(out: Path, parts: int) -> list[int]:

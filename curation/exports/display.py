@@ -12,7 +12,7 @@ from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._words import tells_speech
-from faceloom.curation.exports.outcomes import fragment_path
+from faceloom.curation.exports.outcomes import IS_COPY, fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
 from faceloom.host._plural import counted
@@ -71,10 +71,10 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
 
 
 def _reason_lines(reasons: Counter[str]) -> Iterator[str]:
-    """The most frequent reasons, and a line for the rest. Those that differ only in their numbers count as one."""
+    """The most frequent reasons, and a line for the rest. Those that differ only in numbers or names count as one."""
     kinds: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for reason, clips in reasons.items():
-        kinds[re.sub(r"\d+(?:\.\d+)?", "0", reason)][reason] = clips
+        kinds[IS_COPY if reason.startswith(IS_COPY) else re.sub(r"\d+(?:\.\d+)?", "0", reason)][reason] = clips
     ordered = sorted(kinds.values(), key=lambda kind: -kind.total())
     for kind in ordered[:_REASONS]:
         yield f"{kind.total()} × {kind.most_common(1)[0][0]}{', or the like' if len(kind) > 1 else ''}"

@@ -27,6 +27,13 @@ SCHEMA = pa.schema(
     ]
 )
 _SIZE = ("width", "height")
+IS_COPY = "is a copy of "
+"""How the message of a worse copy begins. The source of the better one follows."""
+
+
+def is_copy(row: Mapping[str, object]) -> bool:
+    """Whether this row of a fragment is that of a worse copy."""
+    return row["outcome"] == "left out" and str(row["message"]).startswith(IS_COPY)
 
 
 def fragment_path(out: Path, part: int) -> Path:

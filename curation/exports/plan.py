@@ -1,8 +1,8 @@
 """Plans an export: which clips, for which trainer, and what an earlier run has already done."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
+from faceloom.curation.exports._copies import find_changes
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
@@ -104,6 +105,8 @@ class ExportPlan:
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
+    _copies: Mapping[str, str] = field(default_factory=dict)
+    """The worse copies that are left out, each with the reason."""
 
     @property
     def target(self) -> Target:
@@ -127,7 +130,7 @@ class ExportPlan:
                     alone = not self.record.other_voices
                     reasons |= shared_audio(self.dataset, part) if alone else {}
                     clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
-                yield part, clips
+                yield part, [replace(clip, unfit=clip.unfit or self._copies.get(clip.clip_id)) for clip in clips]
 
 
 def prepare(
@@ -183,6 +186,9 @@ def prepare(
         chosen = choice.parts
     elif where is not None:
         chosen = _chosen(dataset, base, where, out, done)
+    copies = find_changes(dataset, out, done, chosen)
+    if copies:
+        record = record.model_copy(update={"complete": False})
     try:
         make_folder(out)
         record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's
@@ -200,7 +206,8 @@ def prepare(
     shapes = None if crops is None else Shapes(crops, config)
     total, notes = sum(samples.values()), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
-    return ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
+    plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
+    return replace(plan, _copies=copies.reasons)
 
 
 def _chosen(
@@ -356,7 +363,7 @@ def kept_clips(
         index = read_index(index_path(dataset, part))
         kept = []
         for row in rows:
-            entries = {field: index.entry(row["clip_id"], field) for field in _FIELDS}
+            entries = {name: index.entry(row["clip_id"], name) for name in _FIELDS}
             entries["reference.jpg"] = index.entry(references[row["clip_id"]], "reference.jpg")
             entries[_REFERENCE_META] = index.entry(references[row["clip_id"]], "meta.json")
             clip = Clip(row["dataset"], row["source_key"], row["path"])

@@ -1,16 +1,18 @@
 """The run of an export on Ray. Workers write the videos, and the driver commits a part when all its clips are decided."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 
 import ray
 
 from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._copies import find_changes
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
-from faceloom.curation.exports.outcomes import fragment_path, write_fragment, write_lists_of
+from faceloom.curation.exports.outcomes import fragment_path, read_fragment, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, ExportPlan
 from faceloom.errors import UserError
-from faceloom.runtime._runner import Runner
+from faceloom.runtime._runner import Runner, unwritable
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.pool import Verdict
@@ -50,7 +52,10 @@ class ExportRunner(Runner[KeptClip, Cut]):
             if not all(fragment_path(plan.out, part).is_file() for part in plan.done):
                 raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
             try:
-                self._engine(resources).run()
+                # Only when a better clip has been cut is it known whether its copy is needed.
+                while self._follow_copies():
+                    self._engine(resources).run()
+                    self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
             finally:
                 for folder in plan.target.folders:
                     remove_temporaries(plan.out / folder)
@@ -59,6 +64,21 @@ class ExportRunner(Runner[KeptClip, Cut]):
                 write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
             write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
             plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
+
+    def _follow_copies(self) -> bool:
+        """Remove worse copies from the export, and plan those that are needed after all. Returns whether a part is left."""
+        plan = self._plan
+        changes = find_changes(plan.dataset, plan.out, plan.done, plan.chosen)
+        samples_done = plan.samples_done - sum(len(read_fragment(plan.out, part)) for part in changes.lacking)
+        self._watch.check()
+        try:
+            changes.apply(plan.out, plan.target)
+        except OSError as error:
+            raise unwritable(plan.out, error) from None
+        self._plan = replace(plan, done=plan.done - changes.lacking, samples_done=samples_done, _copies=changes.reasons)
+        if changes.lacking:
+            self.progress = Progress(plan.samples, samples_done)
+        return len(self._plan.done) < plan.parts
 
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""

@@ -227,6 +227,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window"),
     ),
     Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
+    Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(
         ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")

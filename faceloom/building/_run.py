@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.text import Text
 
+from faceloom.building._copies import find_copies
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, memory_note
@@ -140,9 +141,11 @@ class Build:
                 if not DatasetRecord.load(request.dataset).manifest.clips:
                     raise UserError(f"all clips of {request.footage} were taken down; add other footage")
                 write_page(request.dataset, request.audit)
+            copies = find_copies(request.dataset, self._console)
             exported, of_export = (
                 (None, self._export_notes()) if request.target is None else self._export(request.target)
             )
+            of_export = [*copies, *of_export]
             result = result_of(request, exported)
             with self._console.status("trying other settings"):
                 advice = [] if self._console.quiet else list(advice_lines(request, self._config, result))

@@ -31,11 +31,14 @@ def copies(
 
     Adds the columns copy_of and person_group to the ledger, for `faceloom audit sql` and `faceloom shards repack`.
     """
+    from faceloom.shards._matching.best_copies import choose_best_copies
     from faceloom.shards.relations import relate
 
     console = text_console()
     with console.status("comparing clips"):
         found = relate(datasets, min_similarity)
+        for dataset in datasets:
+            choose_best_copies(dataset, "copies")
     if as_json:
         print_json(vars(found))
         return

@@ -56,24 +56,59 @@ class Link(NamedTuple):
     share_of_b: float
 
 
+class Alignment(NamedTuple):
+    """Clip number ``b`` shows the footage of ``a`` ``offset`` looks later, and perhaps ``mirrored``."""
+
+    a: int
+    b: int
+    mirrored: bool
+    offset: int
+
+    def turned(self) -> "Alignment":
+        """The same, seen from ``b``."""
+        return Alignment(self.b, self.a, self.mirrored, -self.offset)
+
+
 def find_links(
     signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None = None
 ) -> list[Link]:
+    """The pairs of :func:`find_alignments`, with how much they have in common."""
+    return [Link(each.a, each.b, *_shares(signatures, *each)) for each in find_alignments(signatures, sources, ours)]
+
+
+def find_alignments(
+    signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None = None
+) -> list[Alignment]:
     """All pairs of clips that show the same footage for at least 2 s.
 
     Clips of one source, by the numbers ``sources[N]``, are not compared: their spans say what they have in common. With
     ``ours[N]``, only pairs of one of these clips and one of the others count. Takes up to 1 GB beyond ``signatures``, whose
     arrays may lie in files.
     """
-    found: dict[tuple[int, int], Link] = {}
+    found: dict[tuple[int, int], Alignment] = {}
     for meetings in _meetings(signatures, sources, ours):
         for start in range(0, len(meetings), _PAIRS):
             some = meetings[start : start + _PAIRS]
             alike, offsets = _compare(signatures, some)
             for (a, b, mirrored, _, _), offset in zip(some[alike].tolist(), offsets[alike].tolist(), strict=True):
-                if (a, b) not in found:
-                    found[a, b] = Link(a, b, *_shares(signatures, a, b, bool(mirrored), offset))
+                found.setdefault((a, b), Alignment(a, b, bool(mirrored), offset))
     return [found[pair] for pair in sorted(found)]
+
+
+def holds_in(signatures: Signatures, alignment: Alignment, span: range) -> bool:
+    """Whether the clips show the same in those looks ``span`` of clip ``a`` that both have.
+
+    An alignment is found around one moment. Elsewhere, one of the clips may have been edited. Less than 2 s are judged by the
+    hashes alone.
+    """
+    a, b, mirrored, offset = alignment
+    looks = np.arange(span.start, span.stop)
+    (one, has), (other, have) = _motion(signatures, a, looks), _motion(signatures, b, looks + offset, mirrored)
+    seen = has & have & (one[:, 0] != LOST) & (other[:, 0] != LOST)
+    alike = seen & _alike(_faces(signatures, a, looks), signatures, b, looks + offset, mirrored)
+    if 2 * alike.sum() <= seen.sum():
+        return False
+    return bool(seen.sum() < _LEAST or _correlation(seen, one, other) >= _PROMISING)
 
 
 def _meetings(

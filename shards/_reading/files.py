@@ -9,6 +9,7 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
+from faceloom.shards._format.worse_copies import COPIES_NAME, left_out, read_copies
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError
@@ -67,8 +68,11 @@ class DatasetFiles:
         """Whether ``layer`` has a record, complete or not. Raises :class:`UserError` if the storage does not say."""
         if "://" not in self.root:
             return os.path.exists(layer_record_path(Path(self.root), layer))  # noqa: PTH110 - Path.exists may raise
+        return self._has(str(layer_record_path(Path(), layer)))
+
+    def _has(self, file: str) -> bool:
+        """Whether the remote dataset has ``file``."""
         system, path = file_system(self.root)
-        file = str(layer_record_path(Path(), layer))
         try:
             _fetched(system, f"{path}/{file}")
         except (FileNotFoundError, PermissionError):
@@ -76,6 +80,17 @@ class DatasetFiles:
         except Exception as error:  # every fsspec backend has its own exceptions
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
+
+    def worse_copies(self) -> dict[int, frozenset[str]]:
+        """The samples that have a better copy, by part. Raises :class:`UserError` if their table cannot be read."""
+        remote = "://" in self.root
+        if remote and not self._has(COPIES_NAME):
+            return {}
+        worse = left_out(read_copies(location(self.root) if remote else Path(self.root)))
+        found: dict[int, set[str]] = {}
+        for part, clip in zip(worse["part"].to_pylist(), worse["clip_id"].to_pylist(), strict=True):
+            found.setdefault(part, set()).add(clip)
+        return {part: frozenset(clips) for part, clips in found.items()}
 
     def load_records(self, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
         """Load the record of the dataset, and those of ``layers`` other than the base.

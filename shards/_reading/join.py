@@ -3,7 +3,7 @@
 import hashlib
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from faceloom.errors import UserError
 from faceloom.shards._reading.files import DatasetFiles, index_of
@@ -41,6 +41,8 @@ class Part:
 
     files: Mapping[str, LayerFile]
     base: LayerFile
+    skipped: frozenset[str] = frozenset()
+    """Samples that the reader does not want."""
 
     @property
     def partial(self) -> list[str]:
@@ -100,10 +102,18 @@ class Join:
         join = cls(files, tuple(layers), digest, parts, ())
         return cls(files, tuple(layers), digest, parts, tuple(join._size(part) for part in parts))
 
+    def without(self, skipped: Mapping[int, frozenset[str]]) -> "Join":
+        """The join without these samples of the base, which are given by part. If there are any, it has another digest."""
+        if not skipped:
+            return self
+        parts = tuple(replace(part, skipped=skipped.get(part.base.part, frozenset())) for part in self.parts)
+        digest = hashlib.sha256(json.dumps([self.digest, *(sorted(part.skipped) for part in parts)]).encode())
+        return replace(self, digest=digest.hexdigest(), parts=parts, sizes=tuple(map(self._size, parts)))
+
     @property
     def excluded_count(self) -> int:
         """How many samples of the base are missing in at least one of the layers."""
-        return sum(part.base.samples for part in self.parts) - sum(self.sizes)
+        return sum(part.base.samples - len(part.skipped) for part in self.parts) - sum(self.sizes)
 
     def excluded(self) -> Iterator[tuple[str, str]]:
         """Yield these samples: clip id and the first layer that lacks it. This reads the indexes of their parts."""
@@ -112,7 +122,7 @@ class Join:
                 there = {layer: set(self.rows(part.files[layer]).keys) for layer in part.partial}
                 for key in self.rows(part.base).keys:
                     lacking = [layer for layer in part.partial if key not in there[layer]]
-                    if lacking:
+                    if lacking and key not in part.skipped:
                         yield key, lacking[0]
 
     def rows(self, file: LayerFile, fields: Sequence[str] = ()) -> LayerRows:
@@ -134,9 +144,9 @@ class Join:
         return rows
 
     def _size(self, part: Part) -> int:
-        if len(part.partial) > 1:
-            return len(shared_keys([self.rows(file) for file in part.files.values()]))
-        return min(file.samples for file in part.files.values())
+        if len(part.partial) > 1 or (part.partial and part.skipped):
+            return len({*shared_keys([self.rows(file) for file in part.files.values()])} - part.skipped)
+        return min(file.samples for file in part.files.values()) - len(part.skipped)
 
 
 def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:

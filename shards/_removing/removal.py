@@ -32,6 +32,7 @@ from faceloom.shards._format.storage import (
 )
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_tracks
+from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
@@ -209,6 +210,7 @@ class _Removal:
             update = {"manifest": self._summary(self._in_work.manifest), "continues": continues}
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
         self._write_relations(new)
+        self._write_copies(new)
         self._write_beside()
         remove_rows(self._root, self._next, self._gone)
         self._write_logs()
@@ -276,6 +278,16 @@ class _Removal:
         best = pc.if_else(pc.is_in(table["copy_of"], self._with_clips), None, table["copy_of"])
         table = table.set_column(place, table.schema.field(place), best.cast(pa.string()))
         write_table(self._next / RELATIONS_NAME, table.replace_schema_metadata(metadata))
+
+    def _write_copies(self, new: DatasetRecord) -> None:
+        """Prepare the table of worse copies. If only some copies of some footage go, the next build chooses again."""
+        before = read_copies(self._root)
+        if (base := base_of(before)) is None:
+            return
+        after = without(before, self._gone)
+        lost = before["footage"].filter(pc.is_in(before["clip_id"], self._gone)).unique()
+        valid = base == self._record.checksum and not len(after.filter(pc.is_in(after["footage"], lost)))
+        write_copies(self._next, after, new.checksum if valid else "")
 
     def _write_beside(self) -> None:
         """Prepare every table ``FOLDER/part-NNNNN.parquet`` that has a ``clip_id``, such as captions, without these clips."""

@@ -42,6 +42,7 @@ from faceloom.shards._format.receipts import (
 from faceloom.shards._format.replacing import discard_prepared
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
 from faceloom.shards._removing.people_shown import Track, tracks_in
 from faceloom.shards._removing.removal import remove_analysed, remove_clips, remove_strays, rename_groups
@@ -192,8 +193,8 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
 def find(roots: Sequence[Path], request: Request) -> Findings:
     """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
 
-    A source also stands for files with the same bytes. If ``faceloom copies`` has looked for copies, those of sources and
-    persons are found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
+    A source also stands for files with the same bytes. If a build or ``faceloom copies`` has looked for copies, those are
+    found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
     """
     if len({root.absolute() for root in roots}) < len(roots):
         raise UserError("a dataset is given twice; name each one once")
@@ -226,6 +227,8 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         )
     chosen.add_duplicates()
     chosen.add_copies(_relations(roots, records, strict=False))
+    for root in roots:
+        chosen.add_same_footage(read_copies(root))
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
@@ -365,6 +368,12 @@ class _Choice:
         best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
         chosen = best.filter(pa.array((self.why != "") & (self.why != "licence"))).unique()
         self._add(pc.is_in(best, chosen).to_numpy(zero_copy_only=False), "copy")
+
+    def add_same_footage(self, copies: pa.Table) -> None:
+        """Like :meth:`add_copies`, for the ``copies`` that a build has found."""
+        footage = copies["footage"].take(pc.index_in(track_of(self._ledger), copies["track"].combine_chunks()))
+        chosen = footage.filter(pa.array((self.why != "") & (self.why != "licence"))).drop_null().unique()
+        self._add(pc.is_in(footage, chosen).to_numpy(zero_copy_only=False), "copy")
 
     def keys(self, request: Request) -> frozenset[str]:
         """By what the chosen clips are recognised if they come again."""

@@ -7,9 +7,11 @@ import sys
 import tarfile
 
 import av
+import pyarrow.parquet as pq
 import pytest
 
 from faceloom.building._request import Request
+from tests import videos as filming
 from tests.e2e.command import environment_with, faceloom, shared_cluster, tree
 from tests.e2e.conftest import long_man
 
@@ -20,7 +22,7 @@ SCRIPT = """
 import json, faceloom, ray
 with open("starts.txt", "a") as starts:
     starts.write("start")
-settings = {"window.most": 2, "sample_video.preset": "ultrafast"}
+settings = {"window.most": 2, "sample_video.preset": "ultrafast", "copies.keep": "all"}
 made = faceloom.build(".", "out", target="musubi", config="demo", settings=settings, frames=81)
 print(json.dumps({**vars(made), "rows": len(made.ledger), "connected": ray.is_initialized()}, default=str))
 """
@@ -110,3 +112,21 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
         with av.open(path) as video:
             lengths.append(video.streams.video[0].frames)
     assert lengths == [81] * 4
+
+
+def test_a_better_copy_that_is_added_replaces_the_worse_in_the_export(tmp_path, man):
+    (footage := tmp_path / "footage").mkdir()
+    cheap = [word for setting in ("window.most=1", "sample_video.preset=ultrafast") for word in ("--set", setting)]
+    build = ("build", footage, "--out", tmp_path / "out", "--for", "musubi", "--frames", "17", "--config", "demo")
+
+    def exported():
+        rows = pq.read_table(tmp_path / "out/export/outcomes").to_pylist()
+        sources = {row["clip_id"]: row["source_key"] for row in rows}
+        return [sources[path.stem] for path in tmp_path.glob("out/export/videos/*.mp4")]
+
+    filming.write(footage / "a_reupload.mp4", list(man[8::2]), rate=15)
+    assert "is a copy" not in faceloom(*build, *cheap).stdout
+    assert exported() == ["a_reupload.mp4"]
+    filming.write(footage / "camera.mp4", list(man), rate=30)
+    assert "a_reupload.mp4 is a copy of camera.mp4 (1 sample)" in faceloom(*build).stdout
+    assert exported() == ["camera.mp4"]

@@ -73,6 +73,7 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
 
     def store_everything():
         cheap = sets("run.face.workers=1", "run.flow.workers=1", "window.most=1", "sample_video.preset=ultrafast")
+        cheap += sets("copies.keep=all")  # one actor plays all parts
         command("build", listed, "--out", built, "--for", "musubi", "--frames", 5, "--config", "demo", *cheap)
         command("add", dataset, "flow", *sets("flow.model=raft-small", "flow.iterations=1", "run.flow.workers=1"))
         command("encode", dataset, *sets("run.workers=1"))

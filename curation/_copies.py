@@ -1,0 +1,13 @@
+"""The settings for footage that is in several sources."""
+
+from typing import Literal
+
+from faceloom.config import Section
+
+
+class CopiesConfig(Section):
+    """What becomes of proxies, re-uploads and other copies of the same footage."""
+
+    keep: Literal["all", "best"] = "all"
+    """``best``: exports and training leave out the samples that a better copy has too. The dataset keeps them. A build looks
+    for copies by itself; after ``curate``, run ``faceloom copies``."""
