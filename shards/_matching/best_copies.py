@@ -5,7 +5,8 @@ sources have all of it, and have rejected less than half.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
@@ -58,7 +59,9 @@ def _rows(root: Path, parts: int) -> Iterator[dict[str, object]]:
         tracks = {number_of[track.track_id]: track for track in found}
         others = _others(signatures, alignments, tracks)
         choice = _Choice(signatures, tracks)
-        for footage, group in enumerate(_groups(others, tracks)):
+        # A takedown follows these, so they rest only on what the search has found, not on a moment at a seam.
+        footage = {each.track_id: at for at, same in enumerate(_groups(others, alignments, tracks)) for each in same}
+        for group in _groups(others, chain.from_iterable(others.values()), tracks):
             for track in best_first(group):
                 number = number_of[track.track_id]
                 for sample, better in choice.decide(number, others[number]).items():
@@ -67,7 +70,7 @@ def _rows(root: Path, parts: int) -> Iterator[dict[str, object]]:
                         "part": track.part,
                         "track": track.track_id,
                         "source_key": track.source[1],
-                        "footage": footage,
+                        "footage": footage[track.track_id],
                         "better_source": choice.source_keys[better[0]] if better else None,
                         "better_samples": better or None,
                     }
@@ -109,13 +112,15 @@ def _seams(tracks: Mapping[int, Track]) -> dict[int, list[tuple[int, int]]]:
     return seams
 
 
-def _groups(others: Mapping[int, Sequence[Alignment]], tracks: Mapping[int, Track]) -> list[list[Track]]:
-    """The tracks that are connected by copies, in the order of their ids."""
-    a, b = np.array([each[:2] for alignments in others.values() for each in alignments]).T
-    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(others) + 1,) * 2)
+def _groups(
+    numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, Track]
+) -> list[list[Track]]:
+    """The tracks ``numbers``, as ``alignments`` connect them, in the order of their ids."""
+    a, b = np.array([each[:2] for each in alignments]).T
+    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(numbers) + 1,) * 2)
     labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     groups = defaultdict(list)
-    for number in sorted(others, key=lambda number: tracks[number].track_id):
+    for number in sorted(numbers, key=lambda number: tracks[number].track_id):
         groups[labels[number]].append(tracks[number])
     return list(groups.values())
 

@@ -286,7 +286,8 @@ class _Removal:
             return
         after = without(before, self._gone)
         lost = before["footage"].filter(pc.is_in(before["clip_id"], self._gone)).unique()
-        valid = base == self._record.checksum and not len(after.filter(pc.is_in(after["footage"], lost)))
+        untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
+        valid = base == self._record.checksum and after.equals(untouched)
         write_copies(self._next, after, new.checksum if valid else "")
 
     def _write_beside(self) -> None:

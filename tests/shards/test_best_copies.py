@@ -14,7 +14,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.shards._format.signatures import Signature, write_signatures
-from faceloom.shards._format.worse_copies import left_out, read_copies
+from faceloom.shards._format.worse_copies import base_of, left_out, read_copies
 from faceloom.shards._matching.best_copies import choose_best_copies
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
@@ -137,6 +137,9 @@ def test_a_sample_may_reach_from_one_piece_of_the_better_source_into_the_next(tm
     pieces = video("long.mp4", (0, 11), (0.5, 5.5)), video("long.mp4", (11, 22), (11, 16), at_s=11)
     trimmed = video("trimmed.mp4", (1, 12), (2, 7), px=150)
     assert trained_on(built(tmp_path / "set", *pieces, trimmed)) == ids(*pieces)
+    # One second is too little to be sure of the person.
+    take([tmp_path / "set"], Request(sources=("trimmed.mp4",)))
+    assert trained_on(tmp_path / "set") == ids(pieces[1])
 
 
 def test_what_looks_alike_but_moves_otherwise_stays(tmp_path):
@@ -179,6 +182,7 @@ def test_a_takedown_reaches_every_copy(tmp_path, named):
     longer = video("longer.mp4", (9, 19), (13,), px=90)  # none of its samples is left out
     root = built(tmp_path / "set", PROXY, CAMERA, longer, OTHER)
     take([root], Request(sources=(named,)))
+    assert base_of(read_copies(root)) == DatasetRecord.load(root).checksum
     assert trained_on(root) == ids(OTHER)
     assert not [word for word in ("camera", "proxy", "longer", *ids(PROXY, CAMERA, longer)) if word in texts(root)]
 
