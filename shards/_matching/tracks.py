@@ -75,7 +75,7 @@ def read_tracks(root: Path, parts: int, looks: Mapping[str, int]) -> Iterator[Tr
 
 def _lanes(ledger: pa.Table) -> dict[str, Stretches]:
     """For each sample, all stretches of its track. They follow one another, with one lane and one face."""
-    found = {}
+    found: dict[str, Stretches] = {}
     for stretches in ledger["stretches"].drop_null().to_pylist():
         for _, run in itertools.groupby(stretches, lambda each: (each["lane"], each["face"])):
             lane = list(run)
