@@ -3,6 +3,7 @@
 import hashlib
 from dataclasses import replace
 from itertools import pairwise
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -21,10 +22,12 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.relations import relate
 from faceloom.shards.repack import repack
+from faceloom.storage.location import location
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.config import DataConfig
 from tests.curation import ledgers
 from tests.shards.footage import clip, copy
+from tests.shards.layered import add_latents
 from tests.shards.test_takedown import take, texts
 
 TALK = clip(np.random.default_rng(0), 40)
@@ -166,6 +169,24 @@ def test_all_copies_name_the_best_one_and_the_dataset_keeps_them(tmp_path, run):
     assert "better copy" not in run("explain", root, "camera.mp4")[1]
     everything, best = (ShardedDataset(root, ["meta.json"], best_copies=each) for each in (False, True))
     assert (len(everything), len(best), everything.digest == best.digest) == (3, 1, False)
+
+
+def test_the_trainer_counts_right_where_a_layer_lacks_samples(tmp_path):
+    best, small = video("best.mp4", (5, 16), (5, 10)), video("small.mp4", (0, 25), (0, 9, 14, 19), px=150)
+    first, copied, third, fourth = ids(small)
+    root = add_latents(built(tmp_path / "set", small, best), failed=[copied, third])
+    (dataset,) = open_datasets([root], ["latents/video_moments.safetensors"], DataConfig())
+    assert [dataset.key(number) for number in range(len(dataset))] == [first, fourth, *ids(best)]
+    assert (dataset.excluded_count, list(dataset.excluded())) == (1, [(third, "latents")])
+
+
+def test_the_trainer_leaves_out_the_copies_of_a_remote_dataset(tmp_path, s3):
+    local = built(tmp_path / "set", PROXY, CAMERA)
+    for path in filter(Path.is_file, local.rglob("*")):
+        s3.client().put_object(Bucket="footage", Key=f"set/{path.relative_to(local)}", Body=path.read_bytes())
+    config = DataConfig(cache=str(tmp_path / "cache"))
+    (dataset,) = open_datasets([location("s3://footage/set")], ["meta.json"], config)
+    assert [dataset.key(number) for number in range(len(dataset))] == ids(CAMERA)
 
 
 def test_a_repack_leaves_out_a_copy_only_if_it_has_the_better_one(tmp_path):
