@@ -14,7 +14,7 @@ class Server(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.files: dict[str, bytes] = {}
         self.faults: dict[str, str] = {}
-        """By the end of a path: ``cut``, ``damaged`` or ``silent``."""
+        """By the end of a path: ``cut``, ``damaged``, ``slow`` or ``silent``."""
         self.asked: list[str] = []
         self.commit = ""
         self.closing = threading.Event()
@@ -44,6 +44,8 @@ class _Handler(BaseHTTPRequestHandler):
         if fault == "silent":
             self.server.closing.wait()
             return
+        if fault == "slow":
+            self.server.closing.wait(0.2)
         data = self.server.files.get(path, b"")
         self.send_response(200 if path in self.server.files else 404)
         self.send_header("Content-Length", str(len(data)))

@@ -8,18 +8,22 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
 from faceloom.errors import UserError
 
 FIRST_ANSWER_S = 4.0
-"""A server that says nothing for this long counts as out of reach. Firewalls often drop requests without an answer."""
+"""A server other than the hub is out of reach if it says nothing for this long. Firewalls often drop requests silently."""
 
 PAUSE_S = 30.0
 """The longest silence of a server that has answered before."""
 
+HUB_REMEDY = "set HF_ENDPOINT to a mirror, or HF_HUB_ETAG_TIMEOUT to the seconds that a slow one needs"
+"""What to do about a hub that cannot be reached."""
+
+_LONGEST_WAIT_S = 86_400  # much more overflows the timeouts of sockets
 _MOST_BYTES = 2**29  # several times the largest archive in models.toml
 
 _T = TypeVar("_T")
@@ -27,6 +31,14 @@ _T = TypeVar("_T")
 
 class Unavailable(Exception):
     """A place did not give a file. The message continues a sentence that begins with the place."""
+
+
+def hub_waits() -> tuple[float, float]:
+    """Seconds for the hub's first answer, and for a later silence: at least as many as its own client gives it."""
+    from huggingface_hub import constants
+
+    first = min(constants.HF_HUB_ETAG_TIMEOUT, _LONGEST_WAIT_S)
+    return first, min(max(first, PAUSE_S, constants.HF_HUB_DOWNLOAD_TIMEOUT), _LONGEST_WAIT_S)
 
 
 def within(seconds: float, ask: Callable[[], _T]) -> _T:
@@ -50,13 +62,16 @@ def download(url: str, folder: Path) -> Path:
     Raises :class:`Unavailable` if the server does not give it whole, and ``OSError`` if it cannot be written.
     """
     import requests
+    from huggingface_hub import constants
     from huggingface_hub.utils.tqdm import tqdm
 
     target = folder / "download"
+    of_hub = url.startswith(f"{constants.ENDPOINT}/")
     try:
-        response = requests.get(url, stream=True, timeout=(FIRST_ANSWER_S, PAUSE_S))
+        response = requests.get(url, stream=True, timeout=hub_waits() if of_hub else (FIRST_ANSWER_S, PAUSE_S))
     except requests.RequestException as error:
-        raise Unavailable(f"cannot be reached ({type(error).__name__})") from None
+        remedy = f"; {HUB_REMEDY}" if of_hub else ""
+        raise Unavailable(f"cannot be reached ({type(error).__name__}{remedy})") from None
     with response, target.open("wb") as file:
         if not response.ok:
             raise Unavailable(f"answers with HTTP {response.status_code}")
@@ -119,13 +134,11 @@ def one_process_at_a_time(lock_file: Path) -> Iterator[None]:
     """Wait until no other process is in a block with the same ``lock_file``."""
     lock_file.parent.mkdir(parents=True, exist_ok=True)
     with lock_file.open("w") as lock:
-        try:
+        # File systems without locks differ in their errors: Lustre gives ENOSYS, NFS gives ENOLCK. Several processes may
+        # then download, and each moves complete files into place.
+        with suppress(OSError):
             # The kernel releases the lock when the process dies, however it dies.
             fcntl.flock(lock, fcntl.LOCK_EX)
-        except OSError as error:
-            # A file system without locks. Several processes may download, and each moves complete files into place.
-            if error.errno not in (errno.ENOLCK, errno.ENOTSUP):
-                raise
         yield
 
 

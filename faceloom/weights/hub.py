@@ -72,7 +72,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
     """Like :func:`cached`, but downloads what is missing. None if ``model`` is a folder or otherwise no id.
 
     One process of a machine downloads, and the others wait. Raises :class:`UserError`, which begins with ``wanted_by``,
-    if the hub does not answer within seconds or lacks the model, or if the download breaks; and one that names the cache if
+    if the hub does not answer in time or lacks the model, or if the download breaks; and one that names the cache if
     that is full. Files that arrived whole are kept.
     """
     from huggingface_hub import constants
@@ -123,11 +123,10 @@ def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile
     if constants.HF_HUB_OFFLINE:
         raise downloads.Unavailable("is switched off by HF_HUB_OFFLINE")
     api = HfApi()
-    with _asking("cannot be reached"):
-        downloads.within(downloads.FIRST_ANSWER_S, lambda: api.model_info(hub_id, revision=revision))
-        tree = downloads.within(
-            downloads.PAUSE_S, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True))
-        )
+    first_s, pause_s = downloads.hub_waits()
+    with _asking("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
+        downloads.within(first_s, lambda: api.model_info(hub_id, revision=revision))
+        tree = downloads.within(pause_s, lambda: list(api.list_repo_tree(hub_id, revision=revision, recursive=True)))
     files = [
         file
         for file in tree
@@ -162,7 +161,7 @@ def _download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Pa
 
 
 @contextmanager
-def _asking(failure: str) -> Iterator[None]:
+def _asking(failure: str, remedy: str = "check the network and try again") -> Iterator[None]:
     """Turns the errors of the hub's client into :class:`Unavailable`, and those of the disk into ``OSError``."""
     client = logging.getLogger("huggingface_hub.file_download")
     level = client.level
@@ -179,9 +178,7 @@ def _asking(failure: str) -> Iterator[None]:
                 f"does not give it (HTTP {status}); check the id, and log in with `hf auth login` if it is restricted"
             )
         else:
-            reason = (
-                f"{failure} ({f'HTTP {status}' if status else type(error).__name__}); check the network and try again"
-            )
+            reason = f"{failure} ({f'HTTP {status}' if status else type(error).__name__}); {remedy}"
         raise downloads.Unavailable(reason) from None
     finally:
         client.setLevel(level)

@@ -26,7 +26,6 @@ from faceloom.weights import downloads
 from faceloom.weights import hub
 from faceloom.runtime import logs
 logs.set_up()
-downloads.FIRST_ANSWER_S = 60  # the machine may be busy
 try:
     {}
 except errors.UserError as error:
@@ -49,9 +48,10 @@ def python(server, tmp_path, monkeypatch):
     environment |= {"HF_ENDPOINT": server.url, "HF_HOME": str(tmp_path), "HF_HUB_ETAG_TIMEOUT": "100000"}
     environment |= {"HF_HUB_DISABLE_TELEMETRY": "1"}
 
-    def python(line: str) -> list[str]:
+    def python(line: str, **variables: str) -> list[str]:
         command = [sys.executable, "-B", "-c", PROGRAM.format(line)]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200).stderr.splitlines()
+        done = subprocess.run(command, env=environment | variables, capture_output=True, text=True, timeout=200)
+        return done.stderr.splitlines()
 
     return python
 
@@ -87,11 +87,21 @@ def test_any_other_model_is_fetched_at_its_newest_revision(python, server):
     assert content(hub.cached("us/see")) == FILES
 
 
-def test_a_hub_that_never_answers_is_given_up_whatever_the_clients_timeouts(python, server):
+def test_a_hub_that_never_answers_is_given_up_with_the_variables_that_help(python, server):
     server.faults[""] = "silent"
-    (error,) = python(f"downloads.FIRST_ANSWER_S = 0.2; {FETCH}")
+    (error,) = python(FETCH, HF_HUB_ETAG_TIMEOUT="1")
     assert error.startswith(f"key: '{SIGLIP.hub_id}'")
     assert "hub cannot be reached" in error
+    assert "set HF_ENDPOINT to a mirror, or HF_HUB_ETAG_TIMEOUT" in error
+
+
+def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, server):
+    server.faults[""] = "slow"
+    impatient = "downloads.FIRST_ANSWER_S = downloads.PAUSE_S = 0.01"
+    pinned = f"downloads.download('{server.url}/{SIGLIP.hub_id}/resolve/{SIGLIP.revision}/{WEIGHTS}', {FETCH}.parent)"
+    (told,) = python(f"{impatient}; {pinned}", HF_HUB_ETAG_TIMEOUT="1000000000")
+    assert told.startswith("note: fetching")
+    assert server.downloads(WEIGHTS) == 2
 
 
 @pytest.mark.parametrize(

@@ -1,3 +1,5 @@
+import errno
+import fcntl
 import multiprocessing
 import os
 import shutil
@@ -77,6 +79,15 @@ def test_a_worker_killed_in_its_download_does_not_keep_the_others_waiting(downlo
     first.join()
     node_models.bring_to_node(WANTED)
     assert models.model_path("weights-a", "flow.model").read_bytes() == CONTENT["weights-a"]
+
+
+@pytest.mark.parametrize("number", [errno.ENOSYS, errno.ENOLCK, errno.ENOTSUP, errno.EINVAL])
+def test_a_file_system_without_locks_takes_downloads(downloads, monkeypatch, number):
+    def refuse(*_):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(fcntl, "flock", refuse)
+    assert {name: path.read_bytes() for name, path in node_models.bring_to_node(WANTED).items()} == CONTENT
 
 
 def test_half_a_file_in_a_nodes_cache_is_replaced(registry):
