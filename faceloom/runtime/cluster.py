@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import ray
+from ray._private import services
+from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
 from faceloom.host.user_folders import in_home
@@ -51,6 +53,11 @@ def connect(address: str | None) -> dict[str, float]:
             else:
                 with _own_modules_only():
                     _start(address=address, runtime_env={"env_vars": _unless_of_job(hidden | shared)})
+        except AuthenticationError:
+            raise UserError(
+                f"the Ray cluster at {address} needs its token; copy ~/.ray/auth_token from its head to this machine, or set "
+                "RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a token, set RAY_AUTH_MODE=disabled"
+            ) from None
         except (ConnectionError, ValueError) as error:
             raise _no_cluster(address, error) from None
     return dict(ray.cluster_resources())
@@ -122,13 +129,29 @@ def _folders() -> dict[str, str]:
 
 
 def _refuse_dead_address(address: str) -> None:
-    """Raise :class:`UserError` if nothing listens at ``address``. Ray itself would keep trying for minutes."""
+    """Raise :class:`UserError` if nothing listens where Ray would dial ``address``. Ray would keep trying for minutes."""
     host, _, port = address.rpartition(":")
-    if host and port.isdigit():
-        try:
-            socket.create_connection((host.rpartition("//")[2].strip("[]"), int(port)), timeout=10).close()
-        except (OSError, OverflowError) as error:
-            raise _no_cluster(address, error) from None
+    _, scheme, host = host.rpartition("//")
+    if not ((host := host.strip("[]")) and port.isdigit()):
+        return
+    # Only Ray's client, with ray://, takes loopback as it is.
+    dialled = host if scheme else services.resolve_ip_for_localhost(host)
+    if (error := _refusal(dialled, int(port))) is None:
+        return
+    if dialled != host and _refusal(host, int(port)) is None:
+        raise UserError(
+            f"Ray cannot use {address}: it dials this machine's address {dialled} instead, and port {port} is open only on "
+            f"{host}; a run cannot join through an ssh tunnel, so start it on a node of the cluster, or with: ray job submit"
+        )
+    raise _no_cluster(address, error)
+
+
+def _refusal(host: str, port: int) -> Exception | None:
+    try:
+        socket.create_connection((host, port), timeout=10).close()
+    except (OSError, OverflowError) as error:
+        return error
+    return None
 
 
 def _no_cluster(address: str, error: Exception) -> UserError:
@@ -136,4 +159,6 @@ def _no_cluster(address: str, error: Exception) -> UserError:
     token = (
         "" if os.environ.get("RAY_AUTH_MODE") else "; if it is running and asks for a token, set RAY_AUTH_MODE=token"
     )
-    return UserError(f"no Ray cluster at {address}: {error}; start one with: ray start --head{token}")
+    # Ray 2.52 makes a token only in this mode, and 2.61 starts no head without one.
+    start = "export RAY_AUTH_MODE=token; ray get-auth-token --generate; ray start --head"
+    return UserError(f"no Ray cluster at {address}: {error}{token}; start one with: {start}")

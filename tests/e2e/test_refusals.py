@@ -8,6 +8,7 @@ import pytest
 
 from faceloom.shards.dataset import RECORD_NAME, ledger_path
 from tests.e2e.command import curate_arguments, faceloom, tree
+from tests.waiting import reserved_port
 
 pytestmark = pytest.mark.e2e
 
@@ -52,8 +53,9 @@ def test_a_damaged_fragment_is_refused_by_its_name(manifest: Path, undisturbed: 
     assert "delete it" in refused.stderr
 
 
-@pytest.mark.parametrize("address", ["127.0.0.1:1", "nonsense"])
+@pytest.mark.parametrize("address", ["127.0.0.1:{port}", "nonsense"])
 def test_an_address_without_a_cluster_is_refused_at_once(manifest: Path, tmp_path: Path, address: str) -> None:
+    address = address.format(port=reserved_port())
     begin = time.monotonic()
     refused = faceloom(*curate_arguments(manifest, tmp_path / "dataset"), "--address", address, exit_code=2)
     assert f"no Ray cluster at {address}" in refused.stderr

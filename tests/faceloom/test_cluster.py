@@ -1,6 +1,8 @@
 import json
 import os
 import pwd
+import re
+import socket
 import subprocess
 import sys
 import tempfile
@@ -9,11 +11,14 @@ from typing import Any
 
 import pytest
 import ray
+from ray._private import services
 from ray._private.utils import validate_socket_filepath
 from ray._private.worker import _merge_runtime_env
+from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
 from faceloom.runtime import cluster
+from tests.waiting import reserved_port
 
 
 @pytest.fixture
@@ -66,6 +71,51 @@ def test_an_address_that_is_given_comes_before_the_one_in_the_environment_and_no
     monkeypatch.setenv("RAY_ADDRESS", "elsewhere")
     cluster.connect("auto")
     assert joined["address"] == "auto"
+
+
+@pytest.fixture
+def outward(monkeypatch) -> str:
+    """What Ray takes for this machine's address in the network."""
+    monkeypatch.setattr(services, "get_node_ip_address", lambda *_: "127.0.0.2")
+    return "127.0.0.2"
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_port_that_is_open_only_on_loopback_is_refused_because_ray_dials_another_address(joined, outward, host):
+    with socket.create_server(("127.0.0.1", 0)) as tunnel:
+        port = tunnel.getsockname()[1]
+        assert services.canonicalize_bootstrap_address(f"{host}:{port}") == f"{outward}:{port}"
+        with pytest.raises(UserError, match=rf"dials this machine's address {outward} .* ssh tunnel.*ray job submit"):
+            cluster.connect(f"{host}:{port}")
+        assert not joined
+        cluster.connect(f"ray://127.0.0.1:{port}")
+        assert joined
+
+
+def test_loopback_finds_a_head_that_listens_where_ray_dials(joined, outward):
+    with socket.create_server((outward, 0)) as head:
+        cluster.connect(f"127.0.0.1:{head.getsockname()[1]}")
+    assert joined
+
+
+def test_every_advice_to_start_a_head_first_sets_the_mode_and_then_makes_the_token(joined, outward):
+    """Ray 2.52 makes none in another mode, 2.60 sends none, and 2.61 starts no head without one."""
+    with pytest.raises(UserError) as refusal:
+        cluster.connect(f"127.0.0.1:{reserved_port()}")
+    pages = (page.read_text("utf-8") for page in (Path(__file__).parents[2] / "docs").rglob("*.md"))
+    recipes = [block for page in pages for block in page.split("```")[1::2] if "ray start --head" in block]
+    assert recipes
+    for advice in (str(refusal.value), *recipes):
+        assert re.search(r"(?s)export RAY_AUTH_MODE=token.*ray get-auth-token --generate.*ray start --head", advice)
+
+
+def test_a_missing_token_is_told_without_a_traceback(joined, monkeypatch):
+    def refuse(**_: Any) -> None:
+        raise AuthenticationError("no token")
+
+    monkeypatch.setattr(ray, "init", refuse)
+    with pytest.raises(UserError, match=r"needs its token; copy ~/\.ray/auth_token"):
+        cluster.connect("auto")
 
 
 def test_sockets_find_room_whatever_the_folder_for_temporary_files(joined, monkeypatch, tmp_path: Path):
