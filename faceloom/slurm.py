@@ -2,7 +2,8 @@
 
 Each node has one task, which starts Ray there. The first one also runs the command. ``RAY_ADDRESS`` is a free port of the
 first node, and ``RAY_AUTH_TOKEN`` the cluster's token; ``slurm/build.sbatch`` sets both. SIGURG and SIGTERM stop the command.
-The exit code is that of the command, 143 if a signal stopped it, or 2 if there is no cluster.
+The exit code is that of the command, 143 if a signal stopped it, or 2 if there is no cluster. The first task also writes
+it to the file that ``FACELOOM_EXIT_FILE`` names, because ``srun`` does not always pass it on.
 
 ``ray symmetric-run`` cannot share a node with another job: it refuses to start beside another Ray, and ends with ``ray
 stop``, which stops all of the user's Ray processes on the node.
@@ -14,6 +15,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from types import FrameType
 
 from faceloom.errors import UserError
@@ -64,9 +67,10 @@ class _Task:
             raise
 
     def _lead(self) -> int:
+        from faceloom.runtime._job_address import own_address
         from faceloom.runtime._job_node import JobNode
 
-        with JobNode(port=self._head[1]) as node:
+        with JobNode(port=self._head[1], ip=own_address() if self._nodes > 1 else None) as node:
             # `build` chooses its settings for the nodes that it finds.
             self._wait(lambda: node.cluster_size() >= self._nodes, "not all nodes have joined; see their errors")
             try:
@@ -110,10 +114,14 @@ class _Task:
 
 def _main() -> int:
     try:
-        return _Task(sys.argv[1:]).run()
+        code = _Task(sys.argv[1:]).run()
     except UserError as error:
         sys.stderr.write(f"error: {error}\n")
-        return 2
+        code = 2
+    if os.environ.get("SLURM_PROCID") == "0" and (file := os.environ.get("FACELOOM_EXIT_FILE")):
+        with suppress(OSError):  # a task in a container may not see the folder; then srun's code counts
+            Path(file).write_text(str(code), "ascii")
+    return code
 
 
 if __name__ == "__main__":

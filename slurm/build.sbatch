@@ -15,17 +15,34 @@
 #SBATCH --signal=URG@120
 set -eu
 
-# The job's own Ray cluster: a new token, and a free port on this node, which becomes the head.
-token=$(python -c 'import secrets; print(secrets.token_hex(32))')
-port=$(python -c 'import socket; print(socket.create_server(("", 0)).getsockname()[1])')
+# The job's own Ray cluster: a free port on this node, which becomes the head, and a new token.
+# The port stays bound until this script ends, so that only a server that asks for its number can get it.
+coproc python -P -c '
+import socket, sys
+held = socket.socket()
+held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+held.bind(("", 0))
+print(held.getsockname()[1], flush=True)
+sys.stdin.read()'
+read -r port <&"${COPROC[0]}"
+token=$(python -P -c 'import secrets; print(secrets.token_hex(32))')
 export RAY_AUTH_TOKEN=$token RAY_ADDRESS=$(hostname):$port
+
+# The first task runs on this node, and writes the build's exit code to this file.
+FACELOOM_EXIT_FILE=$(mktemp)
+export FACELOOM_EXIT_FILE
+trap 'rm -f "$FACELOOM_EXIT_FILE"' EXIT
 
 status=0
 srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=60 \
     python -P -m faceloom.slurm faceloom build "$@" || status=$?
+# srun's own code is 1 if any process was ever killed for memory, even a worker that the build has replaced.
+if [[ -s $FACELOOM_EXIT_FILE ]]; then
+    status=$(<"$FACELOOM_EXIT_FILE")
+fi
 
 # 143: stopped by a signal. "Incomplete" leaves a cancelled job alone.
 if ((status == 143 && ${SLURM_RESTART_COUNT:-0} < 20)); then
     scontrol requeue Incomplete "$SLURM_JOB_ID"
 fi
-exit $status
+exit "$status"

@@ -14,20 +14,47 @@
 #SBATCH --open-mode=append
 # Half an hour before the time limit: the ranks finish their step and save a checkpoint.
 #SBATCH --signal=TERM@1800
-set -eu
+set -eu -o pipefail
+shopt -s lastpipe
 
 # The ranks meet at a free port on this node, which has rank 0.
-port=$(python -c 'import socket; print(socket.create_server(("", 0)).getsockname()[1])')
+# The port stays bound until this script ends, so that only a server that asks for its number can get it.
+coproc python -P -c '
+import socket, sys
+held = socket.socket()
+held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+held.bind(("", 0))
+print(held.getsockname()[1], flush=True)
+sys.stdin.read()'
+read -r port <&"${COPROC[0]}"
 export MASTER_ADDR=$(hostname) MASTER_PORT=$port OMP_NUM_THREADS=$SLURM_CPUS_PER_TASK
 
+# Each task runs a rank, passes signals on to it, and prints its exit code. A signal ends `wait` early.
+task='
+export RANK=$SLURM_PROCID LOCAL_RANK=$SLURM_LOCALID WORLD_SIZE=$SLURM_NTASKS
+faceloom train --resume "$@" &
+for name in TERM INT; do trap "waiting=1; kill -$name $! 2>/dev/null" $name; done
+waiting=1
+while ((waiting)); do waiting=0; wait $!; code=$?; done
+echo "task $RANK of $WORLD_SIZE ended with exit code $code"
+exit $code'
+
 # When one rank has ended, the others get two minutes.
-status=0
-srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c '
-    export RANK=$SLURM_PROCID LOCAL_RANK=$SLURM_LOCALID WORLD_SIZE=$SLURM_NTASKS
-    exec faceloom train --resume "$@"' rank "$@" || status=$?
+# What the tasks print counts for more than srun's own code, in which any killed process hides the codes of all others.
+status=0 succeeded=0 told=
+srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c "$task" task "$@" |
+    while IFS= read -r line || [[ $line ]]; do
+        printf '%s\n' "$line"
+        [[ $line =~ task\ [0-9]+\ of\ ([0-9]+)\ ended\ with\ exit\ code\ ([0-9]+)$ ]] || continue
+        case ${BASH_REMATCH[2]} in
+            0) if ((++succeeded == BASH_REMATCH[1])); then told=0; fi ;;
+            75 | 143) told=${BASH_REMATCH[2]} ;;
+        esac
+    done || status=$?
+status=${told:-$status}
 
 # 143: stopped by a signal. 75: a rank hung. "Incomplete" leaves a cancelled job alone.
 if (((status == 143 || status == 75) && ${SLURM_RESTART_COUNT:-0} < 20)); then
     scontrol requeue Incomplete "$SLURM_JOB_ID"
 fi
-exit $status
+exit "$status"

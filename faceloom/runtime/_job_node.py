@@ -33,13 +33,15 @@ class _Node(Node):  # type: ignore[misc,unused-ignore]
 class JobNode:
     """Runs during its ``with`` block: as a head that listens on ``port``, or as a member of the cluster at ``head``.
 
-    It offers the cores and memory that this process may use, and the GPUs of ``CUDA_VISIBLE_DEVICES``. Its end is
-    that of all processes that this one has started. Raises :class:`UserError` if it does not start.
+    Other nodes reach it at ``ip``, which Ray chooses by default. It offers the cores and memory that this process may use,
+    and the GPUs of ``CUDA_VISIBLE_DEVICES``. Its end is that of all processes that this one has started. Raises
+    :class:`UserError` if it does not start.
     """
 
-    def __init__(self, *, port: int | None = None, head: str | None = None) -> None:
+    def __init__(self, *, port: int | None = None, head: str | None = None, ip: str | None = None) -> None:
         self._port = port
         self._head = head
+        self._ip = ip
         self._keeps_logs = False
 
     def __enter__(self) -> "JobNode":
@@ -82,7 +84,7 @@ class JobNode:
         parameters = RayParams(
             gcs_address=head,
             gcs_server_port=self._port,
-            node_ip_address=services.get_node_ip_address(head),
+            node_ip_address=self._ip or services.get_node_ip_address(head),
             dashboard_agent_listen_port=0,  # a free one, as all others are by default
             include_log_monitor=False,
             no_monitor=True,  # the autoscaler

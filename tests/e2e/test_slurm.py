@@ -161,12 +161,12 @@ def test_a_training_is_requeued_beside_another_and_ends_with_its_bytes(slurm, fo
     command = (*SMALL, "--gpus-per-node=0", FILES / "train.sbatch", "--config", "tiny.yaml", "--data", "my data")
     calm, hit = (slurm.submit(folder, *command, "--out", f"run of {name}") for name in ("calm", "hit"))
     runs = [folder / f"run of {name}" for name in ("calm", "hit")]
-    hit.wait_until(lambda: len(calm.tasks()) == len(hit.tasks()) == 2)
+    hit.wait_until(lambda: len(calm.tasks()) == len(hit.tasks()) == 2 and hit.tasks()[1].children())
     assert_own_cores(calm, hit)
     assert [task.environ()["SLURMD_NODENAME"] for task in hit.tasks()] == list(NODES)
 
     # The steps are so short that a rank has to wait for the signal. Slurm sends SIGCONT with it.
-    held = hit.tasks()[1]
+    (held,) = hit.tasks()[1].children()
     hit.wait_until(lambda: reported(runs[1]), every_s=0.01)
     held.suspend()
     hit.end_in(minutes=10)
@@ -201,6 +201,12 @@ def test_each_rank_of_a_node_finds_its_gpu_and_a_hung_run_is_requeued(slurm, fol
     job = submit_stand_in(slurm, folder, "train.sbatch", script, "--ntasks-per-node=2", "--gpus-per-node=2")
     assert job.end() == ("COMPLETED", 0, 1), job.output()
     assert set(re.findall("rank .*", job.output())) == {f"rank {rank}/4: {rank % 2} of 0,1" for rank in range(4)}
+
+
+def test_a_hung_run_is_requeued_although_a_signal_ends_another_rank(slurm, folder):
+    script = '[ "$SLURM_RESTART_COUNT" ] && exit; [ "$RANK" = 0 ] && kill -KILL $PPID $$; exit 75'
+    job = submit_stand_in(slurm, folder, "train.sbatch", script, "--gpus-per-node=0")
+    assert job.end() == ("COMPLETED", 0, 1), job.output()
 
 
 def test_a_build_that_crashes_leaves_the_logs_of_ray_and_no_process(slurm, folder, temporary):

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from faceloom.errors import UserError
+from faceloom.runtime import _job_address
 from tests.e2e.command import environment_with
 
 STEP = {"SLURM_PROCID": "0", "SLURM_STEP_NUM_TASKS": "2", "SLURM_STEP_NUM_NODES": "2"}
@@ -42,3 +44,13 @@ def test_the_launcher_says_what_is_wrong_with_its_start(changes, told):
     done = python("-m", "faceloom.slurm", "true", **STEP | CLUSTER | changes)
     assert done.returncode == 2
     assert told in done.stderr
+
+
+def test_a_head_that_finds_no_other_node_keeps_rays_address_unless_that_is_loopback(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))  # no scontrol
+    monkeypatch.setenv("SLURM_STEP_NODELIST", "node[1-2]")
+    monkeypatch.setattr(_job_address.services, "get_node_ip_address", lambda: "10.9.0.1")
+    assert _job_address.own_address() == "10.9.0.1"
+    monkeypatch.setattr(_job_address.services, "get_node_ip_address", lambda: "127.0.1.1")
+    with pytest.raises(UserError, match=r"other nodes \(node\[1-2\]\), and they cannot reach it at 127.0.1.1"):
+        _job_address.own_address()
