@@ -117,7 +117,8 @@ setup_commands:
   - ~/venv/bin/python -m pip install -q --constraint ~/faceloom/constraints.txt --editable "$HOME/faceloom[s3]"
   - grep -q 'venv/bin' ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
   # If this fetch fails, the node still starts. Its first worker tries again, and reports what is missing if that fails, too.
-  - ~/venv/bin/faceloom models fetch --for cluster || true
+  # SigLIP has 3.5 GB, and is left to the nodes that run it.
+  - ~/venv/bin/faceloom models fetch --for cluster --set face.encoder=none || true
 
 head_setup_commands:
   # The autoscaler on the head talks to AWS.

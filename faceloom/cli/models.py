@@ -1,5 +1,6 @@
 """``faceloom models``: which models there are, which of them are on this machine, and how to get the others."""
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -8,7 +9,7 @@ from rich.table import Table
 
 from faceloom import config
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson
+from faceloom.cli.options import AsJson, ConfigSource, Measures, Overrides
 from faceloom.errors import CheckFailed, UserError
 from faceloom.weights import hub, models
 
@@ -54,32 +55,31 @@ def models_list(as_json: AsJson = False) -> None:
     )
 
 
-@group.command("fetch", epilog="Example: faceloom models fetch --for demo")
+@group.command("fetch", epilog="Example: faceloom models fetch --for ltx2 --config cluster")
 def models_fetch(
     names: ModelNames = None,
     for_config: Annotated[
-        str | None, typer.Option("--for", metavar="CONFIG", help="Fetch what this curation config needs.")
+        str | None,
+        typer.Option(
+            "--for",
+            metavar="TRAINER|CONFIG",
+            help="Fetch what a build for this trainer needs, or what build and curate need with this config. "
+            "The config of a plain build is `build`.",
+        ),
     ] = None,
+    source: ConfigSource = None,
+    overrides: Overrides = None,
+    measures: Measures = None,
 ) -> None:
-    """Fetch models into the cache: the named ones, those that a config needs, or all but the large ones of the hub.
+    """Fetch models into the cache: the named ones, those that a build needs, or all but the large ones of the hub.
 
+    With the --for, --config, --set and --measure of a build, that build needs no more downloads, with or without GPUs.
     Files that are up to date are kept.
     """
-    wanted = [*(names or []), *(models_of(for_config) if for_config else [])] or [*models.files()]
-    large = models.hub_models()
-    for name, path in models.fetch([name for name in wanted if name not in large], typer.echo).items():
-        typer.echo(f"{name}: {path}")
-    for row in (large[name] for name in wanted if name in large):
-        typer.echo(f"{row.name}: {hub.fetch(row.hub_id, *row.parts, wanted_by=row.name)}")
-    if for_config:
-        from faceloom.curation._features.face_tokens import fetch_encoder
-        from faceloom.curation.config import CurationConfig
-
-        try:
-            fetch_encoder(config.load(CurationConfig, for_config).face)
-        except UserError as error:
-            # Images are built with this command where the hub's cache is mounted only later.
-            typer.echo(f"warning: {error}", err=True)
+    of_run = for_config or source or overrides or measures
+    _fetch(names or ([] if of_run else [*models.files()]))
+    if of_run:
+        _fetch_for_run(for_config, source, overrides or (), measures or ())
 
 
 @group.command("verify", epilog="Example: faceloom models verify raft-large")
@@ -98,12 +98,42 @@ def models_verify(names: ModelNames = None, as_json: AsJson = False) -> None:
         raise CheckFailed(f"{listed}; fix this with: {command}")
 
 
-def models_of(source: str) -> list[str]:
+def models_of(source: str, overrides: Sequence[str] = ()) -> list[str]:
     """Return the names of the models that curation with the config ``source`` needs."""
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.model_files import weights
 
-    return [*weights(config.load(CurationConfig, source))]
+    return [*weights(config.load(CurationConfig, source, overrides))]
+
+
+def _fetch(names: Sequence[str]) -> None:
+    large = models.hub_models()
+    for name, path in models.fetch([name for name in names if name not in large], typer.echo).items():
+        typer.echo(f"{name}: {path}")
+    for row in (large[name] for name in names if name in large):
+        typer.echo(f"{row.name}: {hub.fetch(row.hub_id, *row.parts, wanted_by=row.name)}")
+
+
+def _fetch_for_run(asked: str | None, source: str | None, overrides: Sequence[str], measures: Sequence[str]) -> None:
+    """``asked`` is the value of ``--for``."""
+    from faceloom.building._models import BuildModels
+    from faceloom.building._recipe import Recipe
+    from faceloom.curation.exports.targets import TARGETS
+
+    if asked is None or asked in TARGETS or source is not None:
+        needed = BuildModels.of(Recipe(asked, config=source, overrides=overrides, measures=measures))
+        _fetch(needed.files)
+        needed.fetch_large()
+        return
+    files = models_of(asked, overrides)
+    # Only warnings: images are built with this command where the hub's cache, or the code of a measure, comes only later.
+    try:
+        needed = BuildModels.of(Recipe(config=asked, overrides=overrides, measures=measures))
+        files += needed.files
+        needed.fetch_large()
+    except UserError as error:
+        typer.echo(f"warning: a build may still lack models: {error}", err=True)
+    _fetch(files)
 
 
 def _state(local: models.LocalFile) -> str:
