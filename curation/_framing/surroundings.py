@@ -16,6 +16,7 @@ ASIDE: Final = ("poster", "mirror")
 """The kinds of faces that are not people."""
 _MOST_SIGNS = 4  # a shelf of books has dozens
 _CORNER = 0.3  # of the picture's width and height, from its middle
+_GAP = 0.25  # of a crop's height
 _SLIVER = 0.03  # of a crop
 _HAIR = 0.12  # the box of a head is generous, so a crop may lose this share of it to an overlay
 
@@ -59,7 +60,7 @@ class Surroundings:
                     or crop.part_inside(head) < plain.part_inside(head) - (_HAIR if needed else 0.02)
                     or crop.upscale > limits.max_upscale
                     or any(map(crop.part_inside, [*avoid, *wished, *(self.large or ())]))
-                    or (not needed and faults_of(crop, subject.boxes, limits) > faults_of(best, subject.boxes, limits))
+                    or (not needed and _is_worse(crop, best, subject, limits))
                 ):
                     continue
                 best = crop
@@ -88,6 +89,13 @@ class Surroundings:
         if self.large is None:
             return choose(subject)
         return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
+
+
+def _is_worse(crop: CropWindow, other: CropWindow, subject: Subject, limits: CropConfig) -> bool:
+    """Whether ``crop`` breaks more limits of composition than ``other``, or gains a large gap above the head."""
+    gap, other_gap = ((subject.place.head.y0 - each.y) / each.h for each in (crop, other))
+    faults, other_faults = (faults_of(each, subject.boxes, limits) for each in (crop, other))
+    return faults > other_faults or gap > max(other_gap, _GAP)
 
 
 def _outwardness(box: Box, content: Region) -> float:

@@ -14,6 +14,7 @@ _BLACK = 22  # levels, of the brightest channel
 _BLUR = 3  # px, for the outline of what is out of focus
 _BELOW = 0.5  # in faces below the chin. What reaches higher is the person's own jacket, or the room.
 _LEAST_AREA = 0.3  # in faces
+_LEAST_HEIGHT = 0.2  # of the frame; a lower edge is not worth another shape
 
 
 def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
@@ -32,4 +33,4 @@ def dark_foreground(frame: np.ndarray, faces: Sequence[Box]) -> Box | None:
         and y * scale >= face.y1 + _BELOW * face.height
         and area * scale**2 >= _LEAST_AREA * face.area
     ]
-    return around(found) if found else None
+    return around(found) if any(box.height >= _LEAST_HEIGHT * len(frame) for box in found) else None

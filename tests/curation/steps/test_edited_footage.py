@@ -209,7 +209,7 @@ def test_a_crop_stays_inside_an_inset_that_moves(select, talk):
 
 
 def test_dark_heads_in_the_foreground_stay_outside(select, talk):
-    frames = talk[:60].copy()
+    frames = np.pad(talk[:60], ((0, 0), (0, 40), (0, 0), (0, 0)), mode="edge")
     for frame in frames:
         for x in (90, 250, 410, 570):
             cv2.circle(frame, (x, 385), 75, (6, 6, 8), -1)
