@@ -24,6 +24,8 @@ curate:
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4
+  voice:
+    find: true                   # default false; the file, track and channel with speech; quiet speech is turned up
   sound:
     own_turns: true              # default false; for a later export, since a sample alone is too short to judge sync
     fix_sync: true               # default false; audio that is out of sync is shifted

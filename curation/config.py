@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
 from faceloom.config import Section, leaves, load, values
+from faceloom.curation._audio.finding import VoiceConfig
 from faceloom.curation._features.face_tokens import FaceConfig
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._framing.crop import CropConfig
@@ -133,6 +134,7 @@ class CurationConfig(Section):
     landmarks: LandmarksConfig = LandmarksConfig()
     crop: CropConfig = CropConfig()
     export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
+    voice: VoiceConfig = Field(VoiceConfig(), exclude_if=lambda voice: voice == VoiceConfig())
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()

@@ -49,6 +49,7 @@ SCHEMA = pa.schema(
         pa.field("error", pa.string()),
         pa.field("message", pa.string()),
         pa.field("decoder", pa.string()),
+        pa.field("audio_unused", pa.string()),
         pa.field("shard_sample", pa.int32()),
         *statistic_fields(STATISTICS.values()),
         pa.field("leap_marks", pa.list_(pa.float64())),
@@ -103,6 +104,8 @@ class Decision:
     """There, too, in a run that reuses an earlier build."""
     _analysis: object = None
     """There, too, in the driver: Ray's reference to the tables of the clip's analysis."""
+    _audio_unused: str | None = None
+    """There, too: why the clip's audio file was not read."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -117,6 +120,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         "outcome": name,
         **vars(outcome),
         "decoder": decision.decoder,
+        "audio_unused": decision._audio_unused,
         "shard_sample": shard_sample,
         **decision.statistics,
         "leap_marks": decision.leap_marks,

@@ -1,5 +1,7 @@
 """The model files that a configuration needs, by the pool whose workers load them."""
 
+from faceloom.curation._audio.finding import VOICE_KEY
+from faceloom.curation._audio.speech import SPEECH_FILE
 from faceloom.curation._features.face_tokens import fetch_encoder
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE
@@ -25,6 +27,7 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
         **census_weights(config),
         **_silhouette_weights(config),
         **_overlay_weights(config),
+        **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
     }

@@ -421,6 +421,7 @@ def _fingerprints(config: CurationConfig) -> dict[str, str]:
     detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
     detector += map(sha256_of, _overlay_weights(config))
+    detector += [sha256_of("silero_vad")] if config.voice.find else []
     measures = {measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by}
     network = NETWORKS.get(config.identity_check.model)
     recogniser = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))

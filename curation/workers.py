@@ -28,11 +28,13 @@ from faceloom.curation._select.candidates import Candidate
 from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
-from faceloom.curation.footage.video import Probe
+from faceloom.curation.footage._audio_file import UnpairedError, has_only_audio
+from faceloom.curation.footage.video import NoVideoStreamError, Probe
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
+from faceloom.curation.rules.table import first_failure
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
@@ -79,6 +81,7 @@ class FaceWork:
             path = source.path(clock)
             with clock.step("probe"):
                 probed = self._sources.probe(path)
+            self._with_audio(clip, probed, clock)
             allowed_s = extra_s(clip, probed, self._config)
         except Exception:
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
@@ -118,7 +121,7 @@ class FaceWork:
         self, source: LocalSource, probed: Probe | None, clock: StepClock
     ) -> Iterator[tuple[Decision, Draft | None]]:
         clip, config = source.clip, self._config
-        pipeline = store = reuse = None
+        pipeline = store = reuse = unused = None
         self._analysis = None
         try:
             path = source.path(clock)
@@ -126,6 +129,7 @@ class FaceWork:
                 probed = probed or self._sources.probe(path)
                 if config.video.piece_s:
                     refuse_long(clip, probed)
+                probed, unused = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
             fields_of = partial(self._earlier.fields_of, clip.clip_id, config.storage) if self._earlier else None
             pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of)
@@ -135,12 +139,14 @@ class FaceWork:
             if machine_is_at_fault(error):
                 raise  # the engine tries the clip on another worker
             selection = replace(pipeline.selection, chosen=()) if pipeline else Selection()
+            if config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
+                selection = Selection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
         row = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks)
-        first = replace(row, stretches=selection.stretches, _reuse=reuse)
+        first = replace(row, stretches=selection.stretches, _reuse=reuse, _audio_unused=unused)
         if outcome is not None:
             yield _decided(first, outcome, selection.statistics, selection.window, clock), None
         for number, chosen in enumerate(selection.chosen if outcome is None else ()):
@@ -149,6 +155,15 @@ class FaceWork:
             yield _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
         if pipeline is not None and config.run.store_analysis:
             self._analysis = pipeline.analysis()
+
+    def _with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> tuple[Probe, str | None]:
+        """``probed`` with the clip's audio file; or without, and why. The pictures are of use either way."""
+        if clip.audio_path is not None and not self._config.voice.find:
+            return probed, f"{clip.audio_path} is read only with voice.find=true"
+        try:
+            return self._sources.with_audio(clip, probed, clock), None
+        except UnpairedError as error:
+            return probed, str(error)
 
     def _store_of(self, clip: Clip, probed: Probe) -> tuple[Store | None, Reuse | None]:
         """The clip's store, if its analysis is kept or reused; and what an earlier build has for it."""

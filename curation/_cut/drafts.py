@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import av
@@ -19,8 +20,9 @@ from faceloom.curation._select.candidates import Candidate
 from faceloom.curation._select.sync import late_ms
 from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage._hearing import heard
 from faceloom.curation.footage._mixing import SILENCE, peak
-from faceloom.curation.footage.sample_video import encode_sample, read_sound
+from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.landmarker import Region
@@ -97,6 +99,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
         "audio_moved_ms": late_ms(window, config),
+        **window._hearing.as_meta(),
         "settings": config.sample_video.model_dump(mode="json"),
     }
 
@@ -151,7 +154,7 @@ def draft_of(
         try:
             start_s = float(sampling.times_s[best.start]) - moved_ms / 1000
             duration_s = n_valid / sampling.fps
-            sound = read_sound(probed.path, start_s, duration_s, probed.joined)
+            sound = heard(probed, best._hearing, start_s, duration_s)
             if sound is not None and peak(sound) <= SILENCE:
                 sound = None
             audio = "none" if sound is None else "kept"
@@ -203,7 +206,10 @@ def _with_video(
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
         "audio": audio,
+        **best._hearing.as_meta(),
     }
+    if best._hearing.from_file and probed._audio_file is not None:
+        meta["audio_file_bytes"] = Path(probed._audio_file.path).stat().st_size
     if moved_ms and audio == "kept":
         meta["audio_moved_ms"] = round(moved_ms)
     if best.longer is not None:

@@ -16,6 +16,7 @@ from faceloom.curation._cut.read_ahead import read_ahead
 from faceloom.curation._cut.videos import FieldsOf, Videos
 from faceloom.curation._select.best import best_of_parts, select_best
 from faceloom.curation._select.every_second import Tiled, select_every_second, tile_shot
+from faceloom.curation._select.hearings import hearing_of
 from faceloom.curation._select.judging import Judge, WindowMeasure
 from faceloom.curation._select.measures import through
 from faceloom.curation._select.selection import Chosen, Selection
@@ -153,4 +154,5 @@ class ClipPipeline:
         assert lane.followed is not None
         assert self._footage is not None
         given = lane.followed, lane.part.probed, self._footage.reader, lane.statistics, self._measures()
-        return Judge(*given, self._config, self._clock, all_statistics=all_statistics, others=others)
+        hear = partial(hearing_of, self._store, self._config.voice)
+        return Judge(*given, self._config, self._clock, all_statistics=all_statistics, others=others, hear=hear)

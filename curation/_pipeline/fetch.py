@@ -4,12 +4,14 @@ import hashlib
 import os
 import re
 import secrets
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
 import google_crc32c
 import ray
 
 from faceloom.curation._clock import StepClock
+from faceloom.curation.footage._audio_file import UnpairedError, with_audio_file
 from faceloom.curation.footage.video import NotAFileError, Probe, VideoError, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime.failures import machine_is_at_fault
@@ -114,6 +116,9 @@ class _Sources:
         self._last: LocalSource | None = None
         self._probed: tuple[tuple[object, ...], Probe] | None = None
         self._identity: tuple[object, str] | None = None
+        self._audio: LocalSource | None = None
+        self._paired: tuple[Probe, object, Probe] | None = None
+        self._audio_identity: tuple[object, str] | None = None
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
@@ -127,28 +132,72 @@ class _Sources:
 
     def probe(self, path: str) -> Probe:
         """As :func:`faceloom.curation.footage.video.probe`, which reads the whole file."""
-        try:
-            status = os.stat(path)  # noqa: PTH116
-        except OSError:
+        version = _version(path)
+        if version is None:
             return probe(path)  # names the cause
-        version = path, status.st_ino, status.st_size, status.st_mtime_ns
         if self._probed is None or self._probed[0] != version:
             self._probed = version, probe(path)
         return self._probed[1]
 
+    def with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> Probe:
+        """``probed`` with the audio file of ``clip``, which is fetched like its video.
+
+        Raises :class:`UnpairedError` if that is missing or does not fit, and the errors of :meth:`LocalSource.path`.
+        """
+        if clip.audio_path is None:
+            return probed
+        last = self._audio
+        if last is None or last.clip.path != clip.audio_path or last._copy is None or not last._copy.exists():
+            self._close_audio()
+            last = self._audio = LocalSource(replace(clip, path=clip.audio_path), self._config)
+        try:
+            path = last.path(clock)
+        except VideoError as error:
+            raise UnpairedError(last.told(str(error))) from None
+        version = _version(path)
+        if self._paired is None or self._paired[0] is not probed or self._paired[1] != version:
+            is_beside = clip.path.rpartition(".")[0].casefold() == clip.audio_path.rpartition(".")[0].casefold()
+            try:
+                self._paired = probed, version, with_audio_file(probed, path, is_beside=is_beside)
+            except UnpairedError as error:
+                raise UnpairedError(f"{clip.audio_path} {error}") from None
+        return self._paired[2]
+
     def identity(self, probed: Probe) -> str:
-        """The size and the CRC-32C of the file that was probed last: enough to notice a change, and as fast as reading."""
+        """The size and the CRC-32C of the files that were probed last: enough to notice a change, and as fast as reading."""
         if self._identity is None or self._identity[0] is not probed.pts_s:  # the probes of a file's sizes share it
-            checksum, size = google_crc32c.Checksum(), 0
-            with Path(probed.path).open("rb") as file:
-                while block := file.read(_BLOCK_BYTES):
-                    checksum.update(block)
-                    size += len(block)
-            self._identity = probed.pts_s, f"{size}:{checksum.digest().hex()}"
-        return self._identity[1]
+            self._identity = probed.pts_s, _identity(probed.path)
+        if probed._audio_file is None:
+            return self._identity[1]
+        if self._audio_identity is None or self._audio_identity[0] is not probed._audio_file:
+            self._audio_identity = probed._audio_file, _identity(probed._audio_file.path)
+        return f"{self._identity[1]}+{self._audio_identity[1]}"
 
     def close(self) -> None:
-        """Remove the copy."""
+        """Remove the copies."""
+        self._close_audio()
         if self._last is not None:
             self._last.close()
             self._last = None
+
+    def _close_audio(self) -> None:
+        if self._audio is not None:
+            self._audio.close()
+            self._audio = None
+
+
+def _version(path: str) -> tuple[object, ...] | None:
+    try:
+        status = os.stat(path)  # noqa: PTH116
+    except (OSError, ValueError):
+        return None
+    return path, status.st_ino, status.st_size, status.st_mtime_ns
+
+
+def _identity(path: str) -> str:
+    checksum, size = google_crc32c.Checksum(), 0
+    with Path(path).open("rb") as file:
+        while block := file.read(_BLOCK_BYTES):
+            checksum.update(block)
+            size += len(block)
+    return f"{size}:{checksum.digest().hex()}"

@@ -63,7 +63,10 @@ def reselect(
     for row in manifest_rows(rows).to_pylist():
         if not (before := row.get("stretches")):
             continue  # it has failed, and would again
-        clip, tables = Clip(**{name: row[name] for name in _CLIP}), block.of_clip(row["clip_id"]) if block else {}
+        clip, tables = (
+            Clip(**{name: row[name] for name in _CLIP if name in row}),
+            block.of_clip(row["clip_id"]) if block else {},
+        )
         for question, (outlook, samples) in zip(questions, answers, strict=True):
             same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)
             selection: Selection | None

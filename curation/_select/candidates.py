@@ -16,6 +16,7 @@ from faceloom.curation._select.trial import Trial
 from faceloom.curation._select.window import candidate_windows, followed, top_windows
 from faceloom.curation._vision.motion import beyond_limits
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage._hearing import Hearing
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.landmarker import Box
@@ -48,6 +49,7 @@ class Candidate:
     _signs: Sequence[Box] = ()
     _passers: Sequence[Box] = ()
     _pictures_per_s: float = inf
+    _hearing: Hearing = field(default_factory=Hearing)
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:

@@ -1,6 +1,7 @@
 """Applies the measures to the windows of one followed face."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Protocol
 
@@ -12,7 +13,7 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
 from faceloom.curation._select.measures import StoredMeasure, Unseen
 from faceloom.curation._select.sync import late_ms
-from faceloom.curation._select.views import Shots
+from faceloom.curation._select.views import Hear, Shots
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow
@@ -53,9 +54,10 @@ class Judge:
         *,
         all_statistics: bool = False,
         others: Sequence[Shot] = (),
+        hear: Hear | None = None,
     ) -> None:
         self.clip, self.statistics, self.config = clip, statistics, config
-        self._shots = Shots(clip, probed, config.character.max_gap)
+        self._shots = Shots(clip, probed, config.character.max_gap, hear)
         self._reader, self._measures, self.clock = reader, measures, clock
         self._all_statistics, self._others = all_statistics, others
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
@@ -78,9 +80,14 @@ class Judge:
 
     def measured(self, window: Candidate) -> dict[str, float]:
         """The statistics of the window that take long."""
-        config, view = self.config, self._shots.view(window, self._reader)
+        with self.clock.step("sound") if self.config.voice.find else nullcontext():
+            config, view = self.config, self._shots.view(window, self._reader)
         view.clip_s, view.longer_s, view.others = self.clip_s(window), config.window.longer_s, self._others
         late: dict[str, float] = {}
+        if config.voice.find and config.sound.required and not view.shot.probed.has_audio:
+            late["no_audio"] = 1.0
+        if gain_db := view.shot._hearing.gain_db:
+            late["audio_gain_db"] = gain_db
         for measure in self._measures:
             if not (measure.has_limits or self._all_statistics) and first_failure(late, config):
                 continue  # it only describes the window, which is lost already
@@ -93,7 +100,7 @@ class Judge:
     def noted(self, window: Candidate) -> Candidate:
         """A window that was measured, with what the measures found besides numbers."""
         text_boxes, texts = self._notes[window.start, window.stop]
-        return replace(window, text_boxes=text_boxes, texts=texts)
+        return replace(window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.around(window)[0]._hearing)
 
     def complete(self, window: Candidate) -> Candidate:
         """``window`` with all that the measures find."""

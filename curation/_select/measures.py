@@ -163,7 +163,7 @@ class StoredMeasure:
         """As :meth:`Ready.spoken`."""
         if not self._transcribes:
             return None if self.ready is None else self.ready.spoken(shot)
-        inputs = [self.kind.identity, shot.times_s, shot.fps]
+        inputs = [self.kind.identity, shot.times_s, shot.fps, *_how_heard(shot)]
         if self._listener is not None:
             return self.store.note(SPEECH, inputs, self._listener.spoken(shot))
         try:
@@ -194,6 +194,8 @@ class StoredMeasure:
         if self.kind.is_ours and self.name == "hands":
             return frames
         heard = [*frames, [*map(_digest_of, window.others)]]
+        if not (self.kind.is_ours and self.name in ("text", "words")):
+            heard += _how_heard(window.shot)
         if self.kind.is_ours and self.name in ("sound", "speaker"):
             return heard
         return [*heard, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
@@ -247,6 +249,11 @@ def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tu
 @cache
 def _weights(kind: type[Measure], settings: str) -> list[str]:
     return kind.model_validate_json(settings).weight_hashes()
+
+
+def _how_heard(shot: Shot) -> list[object]:
+    """Nothing for audio that is heard as it is, so that what earlier versions stored of it still serves."""
+    return [how] if (how := shot._hearing.as_meta()) else []
 
 
 def _digest_of(shot: Shot) -> str:

@@ -1,15 +1,21 @@
 """Shows the windows of a followed clip to measures, each within its shot."""
 
+from collections.abc import Callable
+
 from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation.footage._hearing import Hearing
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow
+
+Hear = Callable[[Probe, float, float], Hearing]
+"""Says how to hear a shot, from its file, its start and its length in seconds."""
 
 
 class Shots:
     """The shots of ``clip``, which is of the file ``probed``."""
 
-    def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int) -> None:
-        self._clip, self._probed = clip, probed
+    def __init__(self, clip: FollowedClip, probed: Probe, max_gap: int, hear: Hear | None = None) -> None:
+        self._clip, self._probed, self._hear = clip, probed, hear
         self._spans = clip.shots(max_gap)
         self._made: dict[int, Shot] = {}
 
@@ -19,7 +25,9 @@ class Shots:
         if first not in self._made:
             clip, part = self._clip, slice(first, end)
             times_s, record = clip.sampling.times_s[part], clip.track.record.frames(part)
-            self._made[first] = Shot(self._probed, times_s, clip.sampling.fps, record, clip.canonical)
+            span = float(times_s[0]), float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
+            hearing = Hearing() if self._hear is None else self._hear(self._probed, *span)
+            self._made[first] = Shot(self._probed, times_s, clip.sampling.fps, record, clip.canonical, _hearing=hearing)
         return self._made[first], window.start - first
 
     def view(self, window: Candidate, reader: FrameReader) -> SourceWindow:

@@ -1,6 +1,6 @@
 """Finds the faults of a video's audio, for the trainers that learn picture and voice together."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from faceloom.curation.exports._listening import listen
@@ -13,8 +13,13 @@ _SHORT_S = 0.025
 """So much may be missing at the end. musubi-tuner, which is the strictest, allows 800 samples at 32 kHz."""
 _LATE_S = 0.04
 
+OfVoice = Callable[[Path, str, float], Iterable[Fault]]
+"""Gives the faults of the voice in a file, which has this name in messages, in so many seconds."""
 
-def track_faults(video: Path, listed: Path | None, start_s: float, seconds: float, loader: Loader) -> Iterator[Fault]:
+
+def track_faults(
+    video: Path, listed: Path | None, start_s: float, seconds: float, loader: Loader, of_voice: OfVoice
+) -> Iterator[Fault]:
     """Faults of the audio that ``loader`` takes for ``seconds`` of a video whose first frame has the time ``start_s``.
 
     ``listed`` is the audio file that its row names. Raises the errors of :func:`listen`.
@@ -44,6 +49,8 @@ def track_faults(video: Path, listed: Path | None, start_s: float, seconds: floa
         yield Fault(what, loader.short_sound, "make it as long as the frames")
     if fault := heard.fault(name):
         yield fault
+    else:
+        yield from of_voice(source, name, seconds)
 
 
 def _beside(video: Path, loader: Loader) -> list[Path]:

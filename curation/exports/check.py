@@ -17,7 +17,8 @@ import numpy as np
 from faceloom.curation.exports._frames import Frames
 from faceloom.curation.exports._listening import listen
 from faceloom.curation.exports._repeats import repeat_fault
-from faceloom.curation.exports._tracks import track_faults
+from faceloom.curation.exports._tracks import OfVoice, track_faults
+from faceloom.curation.exports._voice_faults import voice_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
 from faceloom.curation.exports.loaders import AT_START, ON_ROW
@@ -40,12 +41,19 @@ _skim = lru_cache(maxsize=256)(skim)  # many rows may share a video, such as a b
 
 
 def check(
-    given: Path, target: Target, frames: Frames | None, *, decord: bool = False, repeats: bool = False
+    given: Path,
+    target: Target,
+    frames: Frames | None,
+    *,
+    decord: bool = False,
+    repeats: bool = False,
+    speech: bool = False,
 ) -> Iterator[Row]:
     """The rows of a folder or list, each with all its faults; its cells are dropped.
 
     With ``decord``, every video is also decoded with that package, in another process. With ``repeats``, the frames
-    that are trained on are searched for those that repeat.
+    that are trained on are searched for those that repeat. With ``speech``, the audio of a model that trains on
+    it is searched for the voice.
     Raises the errors of :func:`listings` and :class:`DecordTrial`, also while it is iterated over.
     """
     _skim.cache_clear()  # files may have changed since the last check
@@ -54,7 +62,11 @@ def check(
     try:
         for listing in listings(given, target, frames):
             for row in listing.rows:
-                faults = () if row.cells is None else (*_faults(row.cells, listing), *_of_shape(row, listing, shapes))
+                faults = (
+                    ()
+                    if row.cells is None
+                    else (*_faults(row.cells, listing, speech), *_of_shape(row, listing, shapes))
+                )
                 if trial and row.cells:
                     faults += tuple(_of_decord(row.cells, listing, trial))
                 if repeats and row.cells:
@@ -110,9 +122,15 @@ def _name(row: Row, listing: Listing) -> str:
     return f"{row.name}, {shown}" if row.name.startswith("row ") and isinstance(shown, str) and shown else row.name
 
 
-def _faults(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterator[Fault]:
     target = listing.target
     loader = target.loader
+
+    def of_voice(path: Path, name: str, seconds: float) -> Iterator[Fault]:
+        if speech and target.hears:
+            caption = next((cells.get(column) for column, part in target.columns.items() if part == "caption"), "")
+            yield from voice_faults(path, name, seconds, caption, stereo=target.track is not None)
+
     if "type" in loader.constants and cells.get("type") != loader.constants["type"]:
         yield Fault('type is not "video"', loader.untyped, 'write "type": "video"')
     # The file beside a video is known to lack its caption.
@@ -138,9 +156,9 @@ def _faults(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
                 if part == "video":
                     first = _Video(column, listing.root / value)
                     listing = _in_its_length(first, listing)
-                    yield from _of_video(first, cells, listing)
+                    yield from _of_video(first, cells, listing, of_voice)
                 else:
-                    yield from _of_other(column, part, listing.root / value, first, listing)
+                    yield from _of_other(column, part, listing.root / value, first, listing, of_voice)
             except (VideoError, UserError, ValueError) as error:  # a path with a zero byte is a ValueError
                 # The text before the last semicolon says what is wrong. The remedy after it is for other commands.
                 what = str(error).rpartition(";")[0] or str(error)
@@ -179,7 +197,7 @@ class _Video:
         self.steady = self.fps == 0 or float(np.abs(times - steady).max()) <= 1 / self.fps
 
 
-def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing, of_voice: OfVoice) -> Iterator[Fault]:
     target, frames, has = listing.target, listing.frames, f"{video.column} has {video.frames} frames"
     yield from _of_any(video, listing)
     needed = _needed(video, listing)
@@ -195,7 +213,7 @@ def _of_video(video: _Video, cells: Mapping[str, Any], listing: Listing) -> Iter
         named = cells.get(target.loader.audio_column)
         listed = listing.root / named if isinstance(named, str) else None
         seconds = min(video.frames, needed) / (video.fps or listing.fps)
-        yield from track_faults(video.path, listed, video.start_s, seconds, target.loader)
+        yield from track_faults(video.path, listed, video.start_s, seconds, target.loader, of_voice)
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
             stated = int(cells["width"]), int(cells["height"])
@@ -265,7 +283,9 @@ def _stride(video: _Video, listing: Listing) -> int:
     return max(1, round(video.fps / listing.fps)) if listing.target.loader.strides else 1
 
 
-def _of_other(column: str, part: Part, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
+def _of_other(
+    column: str, part: Part, path: Path, video: _Video | None, listing: Listing, of_voice: OfVoice
+) -> Iterator[Fault]:
     """Faults of a file that must fit the ``video``, which is None if it cannot be read."""
     target, loader = listing.target, listing.target.loader
     least = video.frames if video and loader.same_numbers else target.written(listing.frames)
@@ -277,6 +297,8 @@ def _of_other(column: str, part: Part, path: Path, video: _Video | None, listing
             yield Fault(what, loader.short_sound, "use the audio of the whole video")
         if fault := heard.fault(column):
             yield fault
+        else:
+            yield from of_voice(path, column, least / listing.fps)
     elif part == "points":
         yield from _of_points(column, path, video)
     elif part == "reference":

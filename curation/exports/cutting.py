@@ -27,11 +27,12 @@ from faceloom.curation.exports._words import Transcript, prompt
 from faceloom.curation.exports.drivers import Driver, same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
+from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.curation.footage.sample_video import SampleVideoConfig, read_sound
+from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.sound import SOUND_RATE
@@ -209,6 +210,8 @@ class ClipCutter:
         path = source.path(clock)
         with clock.step("probe"):
             probed = self._sources.probe(path)
+            if Hearing.of_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
+                probed = self._with_audio(kept.clip, probed, meta["audio_file_bytes"], clock)
             sample, meta = _on_timeline(sample, probed), _on_timeline(meta, probed)
             probed = _as_curated(probed, meta)
             shown = shown_frames(probed, meta, target.fps, self._lengths[0])
@@ -223,6 +226,15 @@ class ClipCutter:
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
+
+    def _with_audio(self, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
+        """``probed`` with the audio file that had ``size`` bytes when it was curated."""
+        probed = self._sources.with_audio(clip, probed, clock)
+        if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
+            raise SourceChangedError(
+                f"{clip.audio_path} is not the audio that was curated; restore that file, or curate this one"
+            )
+        return probed
 
     def _judge_repeats(self, share: float) -> None:
         """Raise :class:`UnfitError` if this ``share`` of repeated frames is too large."""
@@ -325,7 +337,7 @@ class ClipCutter:
         # A clip may be longer than its sample, and silent only there.
         if audio == "kept" or (audio == "none" and probed.has_audio and "longer" in take.meta):
             start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
-            sound = read_sound(probed.path, start_s, take.frames / fps, probed.joined, rate, most)
+            sound = heard(probed, Hearing.of_meta(take.meta), start_s, take.frames / fps, rate, most)
         if sound is None or peak(sound) <= SILENCE:
             if not self._target.hears:
                 return None

@@ -41,7 +41,7 @@ from faceloom.shards.schema import BASE_LAYER
 
 RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
-_COLUMNS = [*COLUMNS, "path", "outcome", "labels"]
+_COLUMNS = [*COLUMNS, "path", "audio_path", "outcome", "labels"]
 
 
 class ExportRecord(SealedRecord):
@@ -359,7 +359,7 @@ def kept_clips(
             entries = {field: index.entry(row["clip_id"], field) for field in _FIELDS}
             entries["reference.jpg"] = index.entry(references[row["clip_id"]], "reference.jpg")
             entries[_REFERENCE_META] = index.entry(references[row["clip_id"]], "meta.json")
-            clip = Clip(row["dataset"], row["source_key"], row["path"])
+            clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row.get("audio_path"))
             said = captions.get(row["clip_id"], caption)
             driver = drivers.of(clip.path, turns[clip.dataset, clip.source_key], barred) if drivers else None
             turns[clip.dataset, clip.source_key] += 1

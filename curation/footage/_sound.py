@@ -18,6 +18,7 @@ _CHANGED_DRIFT_S = 0.005  # instead of that half after a change of format, where
 _SETTLING_S = 0.5  # decoders need some time before their output is right
 _PRIMING = SECOND // 20  # what encoders put in front of a recording
 _MIXED_S = 30  # of sound are held and mixed alike
+_SILENT_BLOCK = 48_000  # samples
 
 Block = tuple[int, np.ndarray]
 """The number of the first sample, and float32 ``[channels, n]``."""
@@ -68,9 +69,34 @@ def track_blocks(
             return
 
 
+def padded_blocks(
+    container: av.container.InputContainer,
+    track: av.AudioStream,
+    start_s: float,
+    count: int,
+    joined: bool,
+    rate: int,
+    most_channels: int,
+) -> Iterator[np.ndarray]:
+    """The samples of :func:`track_blocks`, with silence where the track has none; nothing if it has none at all."""
+    position = channels = 0
+    for at, block in track_blocks(container, track, start_s, count, joined, rate, most_channels):
+        channels = len(block)
+        yield from _silence(channels, at - position)
+        yield block
+        position = at + block.shape[1]
+    if position:
+        yield from _silence(channels, count - position)
+
+
 def samples_of(frame: av.AudioFrame) -> np.ndarray:
     """``[channels, n]`` of a frame in a packed format."""
     return frame.to_ndarray().reshape(frame.samples, -1).T
+
+
+def _silence(channels: int, samples: int) -> Iterator[np.ndarray]:
+    for start in range(0, samples, _SILENT_BLOCK):
+        yield np.zeros((channels, min(_SILENT_BLOCK, samples - start)), np.float32)
 
 
 def _kind(item: tuple[Recording, av.AudioFrame]) -> tuple[Recording, av.AudioLayout, int, str]:

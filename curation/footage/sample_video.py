@@ -11,7 +11,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.footage._mixing import SILENCE, peak
-from faceloom.curation.footage._sound import track_blocks, tracks_of
+from faceloom.curation.footage._sound import padded_blocks, track_blocks, tracks_of
 from faceloom.curation.footage.containers import open_footage
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 
@@ -76,7 +76,6 @@ def sound_blocks(
     ``joined`` is that of the file's :class:`faceloom.curation.footage.video.Probe`.
     Raises ``av.FFmpegError`` if the audio cannot be decoded.
     """
-    count, position, channels = round(duration_s * rate), 0, 0
     with open_footage(path) as container:
         tracks = tracks_of(container)
         if not tracks:
@@ -84,13 +83,7 @@ def sound_blocks(
                 raise av.DecoderNotFoundError(0, "no decoder for its sound", path)
             return
         track = tracks[_audible(path, len(tracks), start_s, duration_s, joined) if len(tracks) > 1 else 0]
-        for at, block in track_blocks(container, track, start_s, count, joined, rate, most_channels):
-            channels = len(block)
-            yield from _silence(channels, at - position)
-            yield block
-            position = at + block.shape[1]
-        if position:
-            yield from _silence(channels, count - position)
+        yield from padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
 
 
 def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool) -> int:
@@ -105,8 +98,3 @@ def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: 
                 if peaks[number] > _FAINT:
                     return number
     return peaks.index(max(peaks))
-
-
-def _silence(channels: int, samples: int) -> Iterator[np.ndarray]:
-    for start in range(0, samples, AUDIO_RATE):
-        yield np.zeros((channels, min(AUDIO_RATE, samples - start)), np.float32)

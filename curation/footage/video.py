@@ -94,6 +94,16 @@ class UnreadableVideoError(VideoError):
 
 
 @dataclass(frozen=True)
+class _AudioFile:
+    """A local file with the audio of a video, whose clock is ``ahead_s`` of the video's."""
+
+    path: str
+    ahead_s: float
+    first: bool
+    """Whether it is preferred to the video's own tracks."""
+
+
+@dataclass(frozen=True)
 class Probe:
     """The properties of a video file.
 
@@ -122,6 +132,7 @@ class Probe:
     hdr: str | None = None
     joined: bool = False
     parts: tuple[Part, ...] = ()
+    _audio_file: _AudioFile | None = None
 
     @property
     def fps(self) -> float:

@@ -37,6 +37,7 @@ SCHEMA = pa.schema(
         pa.field("single_shot", pa.bool_()),
         # Text, not a map: every dataset has its own labels with their own types, and every tool can pass text on.
         pa.field("labels", pa.string()),
+        pa.field("audio_path", pa.string()),
         pa.field("box", pa.list_(pa.float64())),
         pa.field("may_show", pa.string()),
     ]
@@ -76,6 +77,8 @@ class Clip:
     """x0, y0, x1 and y1 of a box that chooses the person: in px, or as shares of the frame if all are at most 1."""
     may_show: str | None = None
     """A person who is named for the source, but need not be the one that this clip shows."""
+    audio_path: str | None = None
+    """Where the source's audio lies, if that is a file of its own. It begins with the first frame."""
 
     def __post_init__(self) -> None:
         if self.box is not None:
@@ -220,10 +223,10 @@ def _check_rows(path: Path, rows: int) -> bool:
     ids = np.empty(rows, np.uint64)
     at, as_written = 0, True
     for stored, meant in _batches(path):
-        for clip_id, source, key in zip(
-            *(meant[name].to_pylist() for name in ("clip_id", "path", "source_key")), strict=True
+        for clip_id, source, audio, key in zip(
+            *(meant[name].to_pylist() for name in ("clip_id", "path", "audio_path", "source_key")), strict=True
         ):
-            if holds_secret(source):
+            if holds_secret(source) or (audio and holds_secret(audio)):
                 raise UserError(
                     f"{path}: the path of {key} holds a password or a signature, which would end up in the ledger; "
                     "remove it, and give credentials in the environment"

@@ -14,7 +14,7 @@ from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.transcribing import Recording, Tools
 from faceloom.curation._audio.whisper import FILES, MODEL_KEY, Whisper, languages
-from faceloom.curation.footage.sample_video import sound_blocks
+from faceloom.curation.footage._hearing import heard_blocks
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
 from faceloom.errors import UserError
@@ -116,7 +116,7 @@ class Transcription(Measure):
         probed = shot.probed
 
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
-            return sound_blocks(probed.path, start_s, duration_s, probed.joined, SOUND_RATE, 1)
+            return heard_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
 
         if self.name not in shot.memo:
             span = float(shot.times_s[0]) - _BEYOND_S, float(shot.times_s[-1]) + 1 / shot.fps + _BEYOND_S

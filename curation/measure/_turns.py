@@ -10,7 +10,7 @@ from faceloom.curation._audio.speech import SOUND_RATE, SpeechFinder
 from faceloom.curation._audio.turns import Turns
 from faceloom.curation._audio.voices import Lips
 from faceloom.curation._vision.character import face_height_px
-from faceloom.curation.footage.sample_video import read_sound
+from faceloom.curation.footage._hearing import heard
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.landmarks.geometry import metric_landmarks, pieces
 
@@ -21,9 +21,7 @@ def turns_around(window: SourceWindow, finder: SpeechFinder) -> Turns:
 
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:
-            return (
-                read_sound(probed.path, start_s, duration_s, probed.joined, SOUND_RATE, 1) if probed.has_audio else None
-            )
+            return heard(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1) if probed.has_audio else None
         except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
             return None
 

@@ -14,7 +14,7 @@ from pydantic import Field, model_validator
 from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
 from faceloom.curation._audio.roles import REVISION
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.footage.sample_video import read_sound, sound_blocks
+from faceloom.curation.footage import _hearing
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._turns import lips_of, turns_around
 from faceloom.curation.measure.base import Limit, Measure
@@ -95,7 +95,7 @@ class SoundConfig(Measure):
     models = (SPEECH_FILE,)
     _effects = {
         "measure": ("decides whether the audio is measured", tuple(statistics)),
-        "required": ("decides whether clips without audio are judged", ("speech_share",)),
+        "required": ("decides whether clips without audio are judged", ("speech_share", "no_audio")),
         "sync_fit": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "own_turns": ("decides which part of the shot is measured", tuple(statistics)),
@@ -231,7 +231,7 @@ def _hear(shot: Shot, tools: SoundTools) -> _Heard | None:
     probed = shot.probed
     start_s, stop_s = _times(shot, 0, len(shot.times_s))
     try:
-        blocks = sound_blocks(probed.path, start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
+        blocks = _hearing.heard_blocks(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
         speech = tools.speech.probabilities(blocks) >= SPEECH
     except (av.FFmpegError, ValueError):  # as when the sample's own audio is read
         return None
@@ -271,7 +271,7 @@ def _sync(
     found = np.isfinite(heard.lips[compared]).all(axis=1)
     if speech.mean() < least_speech or found.mean() < _LEAST_FOUND:
         return {}
-    sound = read_sound(probed.path, start_s, stop_s - start_s, probed.joined, SOUND_RATE, 1)
+    sound = _hearing.heard(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
     if sound is None:
         return {}
     if tools.syncnet is None:

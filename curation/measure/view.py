@@ -12,7 +12,7 @@ import numpy as np
 from faceloom.curation._audio.speech import SOUND_RATE as SOUND_RATE
 from faceloom.curation._features.face_tokens import align_face
 from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation.footage.sample_video import read_sound
+from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.record import LandmarkRecord, to_crop
@@ -85,6 +85,7 @@ class Shot:
     record: LandmarkRecord
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
+    _hearing: Hearing = field(default_factory=Hearing)
 
 
 @dataclass(eq=False)
@@ -129,7 +130,7 @@ class SourceWindow(Window):
         if not probed.has_audio:
             return None
         try:
-            sound = read_sound(probed.path, start_s, self.length / self.fps, probed.joined, SOUND_RATE, 1)
+            sound = heard(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
         except (av.FFmpegError, ValueError):  # the sample will have no audio either
             return None
         return None if sound is None else np.asarray(sound[0], np.float32)

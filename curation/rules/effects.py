@@ -12,6 +12,7 @@ from faceloom.config import leaves as leaves
 from faceloom.config import values
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.expressions import Less, minimum, setting, statistic
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.shards.schema import FRAMES, HEIGHT
@@ -175,6 +176,12 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "decides which frames count as repeats",
         stale=frozenset({STATISTICS["frozen_share"].name}),
+    ),
+    Effect(
+        ("voice",),
+        "measurement",
+        "decides which audio is heard, and how loud",
+        stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db"}),
     ),
     Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
     Effect(("quality.judge_exports",), "sample", "decides whether an export leaves out clips whose frames repeat"),

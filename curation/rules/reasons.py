@@ -20,6 +20,7 @@ def _words_of(
 # The sentence and the unit of each rule's value. The unit "%" is for shares, whose values are 0 to 1.
 _WORDS: dict[str, tuple[str, str]] = {
     "duplicate": ("an earlier clip has the same bytes", ""),
+    "audio_only": ("is an audio file, without pictures", ""),
     "too_short": ("lasts {}", "s"),
     "too_few_frames": ("the source is too slow: {} of the frames are repeats", "%"),
     "crowd": ("shows {} people at once", ""),
@@ -57,6 +58,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "motion": ("head, mouth and expression reach {} of the required motion", "%"),
     "upscale": ("the crop would be enlarged {} times", ""),
     "padding": ("black bars would fill {} of the width", "%"),
+    "no_audio": ("the video has no audio", ""),
     **dict(row for each in built_in(CurationConfig()).values() for row in _words_of(each.limits, each.statistics)),
 }
 # Nobody says that something lasts for 0 s.

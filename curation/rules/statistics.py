@@ -30,6 +30,7 @@ class Statistic:
 
 _TABLE = (
     Statistic("duplicate", "0/1", "probe", "an earlier source of the manifest has the same bytes"),
+    Statistic("audio_only", "0/1", "probe", "with voice.find: the file has audio, and no pictures"),
     Statistic("width_px", "px", "probe", "displayed width of the source"),
     Statistic("height_px", "px", "probe", "displayed height of the source"),
     Statistic("source_fps", "1/s", "probe", "median frame rate of the source"),
@@ -111,6 +112,10 @@ _TABLE = (
     Statistic("frozen_share", "share", "window", "share of pictures that repeat the previous one"),
     Statistic("sharpness", "levels²", "window", "median variance of the Laplacian of the face, scaled to 112 px"),
     Statistic("occluded_share", "share", "window", "share of frames in which something covers the face"),
+    Statistic("no_audio", "0/1", "window", "with voice.find and sound.required: the video has no audio"),
+    Statistic(
+        "audio_gain_db", "dB", "window", "with voice.find: by how much the quiet speech of the shot is turned up"
+    ),
     *(
         Statistic(name, unit, "window", meaning)
         for measure in (Hands, SoundConfig, TextConfig)

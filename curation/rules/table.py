@@ -114,6 +114,7 @@ each angle also has a rule of its own."""
 
 RULES: tuple[Rule, ...] = (
     Rule("duplicate", "probe", statistic("duplicate"), constant(0), at_most=True),
+    Rule("audio_only", "probe", statistic("audio_only"), constant(0), at_most=True),
     Rule("too_short", "probe", statistic("duration_s"), _LEAST_S),
     Rule("too_few_frames", "probe", statistic("repeated_share"), setting("video.max_repeated_share"), at_most=True),
     Rule("crowd", "census", statistic("people"), setting("character.max_people"), at_most=True),
@@ -177,6 +178,14 @@ RULES: tuple[Rule, ...] = (
     Rule("motion", "window", MOTION_RATIO, constant(1)),
     Rule("upscale", "window", statistic("upscale"), setting("crop.max_upscale"), at_most=True),
     Rule("padding", "window", statistic("pad_share"), setting("crop.max_pad_share"), at_most=True),
+    Rule(
+        "no_audio",
+        "window",
+        # It takes what no_speech would reject, and names the cause.
+        where(setting("sound.min_speech_share") > 0, statistic("no_audio"), 0),
+        constant(0),
+        at_most=True,
+    ),
     *(_rule_of(limit, section) for section, measure in built_in(_DEFAULTS).items() for limit in measure.limits),
 )
 

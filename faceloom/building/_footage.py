@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from faceloom.curation.exports.plan import RECORD, ExportRecord
+from faceloom.curation.manifest._audio_files import audio_beside
 from faceloom.curation.manifest.adapters.entries import Entry
 from faceloom.curation.manifest.adapters.folder import entries_of_tree
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST
@@ -51,7 +52,7 @@ def list_footage(footage: Path, manifest: Path, columns: Sequence[str] = ()) -> 
 def video_entries(video: Path) -> Iterator[Entry]:
     """The clip that ``video`` would be in its folder, so that the rest of the folder can be added later."""
     key = unicodedata.normalize("NFC", video.name)
-    return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}))
+    return entries_of_tree(Tree(absolute(video.parent), (key,), (), (), {key: video.name}, audio_beside(video)))
 
 
 def folder_entries(root: Path) -> Iterator[Entry]:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 from rich.text import Text
 
+from faceloom.building._audio_notes import audio_lines
 from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware, memory_note
@@ -150,6 +151,7 @@ class Build:
                 looks = [] if self._console.quiet else self._notes_on_looks()
             following = next_command(result, request.target, self._config)
             marked = samples_with_other_voice(request.dataset) if request.target is None else None
+            looks += [] if self._console.quiet else audio_lines(request.dataset)
         voices = (
             [f"note: transcripts, and exports for models that train on audio, leave out {marked}"] if marked else []
         )

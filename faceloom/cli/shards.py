@@ -221,7 +221,8 @@ def shards_export(
         bool,
         typer.Option(
             "--headers-only",
-            help="With --check: decode no video, and so miss repeated frames and what decord cannot read. Much faster.",
+            help="With --check: decode no video and look for no speech, and so miss repeated frames, faults of the voice "
+            "and what decord cannot read. Much faster.",
         ),
     ] = False,
     where: _Where = None,
@@ -295,6 +296,7 @@ def shards_export(
 
 
 def _check(given: Path, trainer: str, frames: str | None, fps: int | None, as_json: bool, headers_only: bool) -> None:
+    from faceloom.curation.exports._voice_faults import wants_speech
     from faceloom.curation.exports.check import check, wants_decord
     from faceloom.curation.exports.display import tell_faults
     from faceloom.curation.exports.folders import exported_frames
@@ -303,7 +305,8 @@ def _check(given: Path, trainer: str, frames: str | None, fps: int | None, as_js
     exported = exported_frames(given if given.is_dir() else given.parent, trainer)
     target, trained = target_of(trainer, fps or exported[1]), frames or exported[0]
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
-    rows = check(given, target, trained, decord=decord, repeats=not headers_only)
+    speech = not headers_only and wants_speech(target, lambda note: typer.echo(note, err=True))
+    rows = check(given, target, trained, decord=decord, repeats=not headers_only, speech=speech)
     faulty, valid = tell_faults(rows, typer.echo, as_json=as_json)
     if faulty:
         raise CheckFailed(f"{given}: {faulty} invalid, {valid} valid")

@@ -54,9 +54,10 @@ def read_options(options: Sequence[str]) -> dict[str, str]:
     given: dict[str, str] = {}
     for text in options:
         heading, _, meaning = map(str.strip, text.rpartition("="))
-        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, *BOX_MEANINGS, "label"):
+        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, *BOX_MEANINGS, "audio", "label"):
             raise UserError(
-                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, {', '.join((*_NAMES, *_PARTS))}; "
+                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, audio, "
+                f"{', '.join((*_NAMES, *_PARTS))}; "
                 "a time may end in _s, _ms, _us, _ns, _min or _frame; a box is box_xyxy or box_xywh, or box_left, "
                 "box_top, box_right, box_bottom, box_width or box_height"
             )

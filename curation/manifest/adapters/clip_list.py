@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from faceloom.curation.manifest._lists.audio import audio_column, audio_of
 from faceloom.curation.manifest._lists.columns import Layout, header_names, read_options
 from faceloom.curation.manifest._lists.sample import Sample, flat
 from faceloom.curation.manifest._lists.spans import Spans
@@ -43,6 +44,11 @@ def entries(path: Path, columns: Sequence[str] = ()) -> Iterator[Entry]:
     labels = [heading for heading in headings if heading not in used]
     boxes = layout.boxes.columns
     told = [*used.values(), *([f"box from {boxes}"] if boxes else [])]
+    audio = audio_column(layout, sample)
+    if audio is not None:
+        told.append(f"audio from {audio!r}")
+    if "labels" in layout.named:
+        labels = [heading for heading in labels if heading != "audio_path"]
     if boxes and "labels" in layout.named:
         labels = [heading for heading in labels if heading != "box"]
     yield Notice(f"{path.name}: {', '.join(told)}; labels: {', '.join(labels) or 'none'}")
@@ -60,6 +66,8 @@ def entries(path: Path, columns: Sequence[str] = ()) -> Iterator[Entry]:
             ]
             if boxes and clips and not layout.videos.is_cropped(row, Path(clips[0].path)):
                 clips = [replace(clip, box=boxes.of(row)) for clip in clips]
+            if audio is not None:
+                clips = [replace(clip, audio_path=audio_of(row, audio, folder)) for clip in clips]
         except BadCell as error:
             yield LeftOut(error.where, error.reason)
             continue

@@ -1,12 +1,14 @@
 """Any folder of videos: one clip per file, whatever its state.
 
-Nothing with the name of a video is left out here. A directory, or an empty or broken file, fails later under its own name, in
-the ledger, where it is counted.
+Nothing with the name of a video is left out here, unless it is the audio of a download. A directory, or an empty or broken
+file, fails later under its own name, in the ledger, where it is counted.
 """
 
 from collections.abc import Iterator
+from itertools import filterfalse
 from pathlib import Path
 
+from faceloom.curation.manifest._audio_files import pairs_of
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
@@ -25,8 +27,10 @@ def entries(root: Path) -> Iterator[Entry]:
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:
     """Like :func:`entries`, for a folder that has been walked."""
     name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]  # the path of a bucket has no name
-    yield from tree.passed_over
+    pairs = pairs_of(tree.videos, tree._audio)
+    yield from pairs.reported(tree.passed_over)
     if is_remote(tree.root):
         yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")
-    for key in tree.videos:
-        yield Clip(name, key, str(tree.path(key)), licence=FOLDER.licence)
+    for key in filterfalse(pairs.not_videos.__contains__, tree.videos):
+        audio = str(tree.path(pairs.audio[key])) if key in pairs.audio else None
+        yield Clip(name, key, str(tree.path(key)), licence=FOLDER.licence, audio_path=audio)

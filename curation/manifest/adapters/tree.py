@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
 
+from faceloom.curation.manifest._audio_files import is_audio
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
 from faceloom.storage.location import is_remote
@@ -49,6 +50,8 @@ class Tree:
     passed_over: tuple[LeftOut | Ignored, ...]
     renamed: Mapping[str, str]
     """The relative paths on disk of those keys that differ from them."""
+    _audio: tuple[str, ...] = ()
+    """The relative paths on disk of audio files. They are also counted as ignored."""
 
     def path(self, key: str) -> Path:
         """Where the file lies."""
@@ -83,10 +86,13 @@ def read_tree(
     """
     root = folder_of(root)
     found: list[str] = []
+    audio: list[str] = []
     ignored: Counter[str] = Counter()
     left_out: list[LeftOut] = []
     for path in _remote_files(root, skip, left_out) if is_remote(root) else _files(root, skip, left_out):
         name = path.rpartition("/")[2]
+        if is_audio(name) and not is_companion(name) and _is_utf8(path):
+            audio.append(path)
         if is_companion(name) and _is_video(name):
             left_out.append(LeftOut(_escaped(path), COMPANION))
         elif _is_video(name) or (annotation(name) and not is_companion(name)):
@@ -110,7 +116,7 @@ def read_tree(
             if key != path:
                 renamed[key] = path
     counts = (Ignored(suffix, count) for suffix, count in sorted(ignored.items()))
-    return Tree(root, tuple(videos), tuple(annotations), (*left_out, *counts), renamed)
+    return Tree(root, tuple(videos), tuple(annotations), (*left_out, *counts), renamed, tuple(audio))
 
 
 def shown(path: Path, root: Path) -> str:

@@ -23,6 +23,7 @@ LEAST_S = 32 / 12  # 33 frames at 12 fps
 # A clip without a fault.
 GOOD = {
     "duplicate": 0.0,
+    "audio_only": 0.0,
     "width_px": 1280.0,
     "height_px": 720.0,
     "source_fps": 25.0,
@@ -63,6 +64,8 @@ GOOD = {
     "frozen_share": 0.0,
     "sharpness": 200.0,
     "occluded_share": 0.0,
+    "no_audio": 0.0,
+    "audio_gain_db": 0.0,
     "hand_share": 0.0,
     "speech_share": 0.8,
     "still_lips_share": 0.02,
@@ -105,6 +108,7 @@ STILL = {
 # rule, what is changed to sit at its threshold, what is changed to break it, the value and threshold it then reports
 TABLE = [
     ("duplicate", {"duplicate": 0.0}, {"duplicate": 1.0}, 1, 0),
+    ("audio_only", {"audio_only": 0.0}, {"audio_only": 1.0}, 1, 0),
     ("too_short", {"duration_s": LEAST_S}, {"duration_s": 2.6}, 2.6, LEAST_S),
     ("too_few_frames", {"repeated_share": 0.3}, {"repeated_share": 0.31}, 0.31, 0.3),
     ("crowd", {"people": 9.0}, {"people": 10.0}, 10.0, 9),
@@ -147,6 +151,7 @@ TABLE = [
     ("motion", {**STILL, "head_range_deg": 8.0}, STILL, 0.25, 1),
     ("upscale", {"upscale": 480 / 360}, {"upscale": 480 / 356}, 480 / 356, 4 / 3),
     ("padding", {"pad_share": 0.5}, {"pad_share": 0.51}, 0.51, 0.5),
+    ("no_audio", {"no_audio": 0.0}, {"no_audio": 1.0}, 1, 0),
     ("no_speech", {"speech_share": 0.5}, {"speech_share": 0.49}, 0.49, 0.5),
     ("still_lips", {"still_lips_share": 0.2}, {"still_lips_share": 0.21}, 0.21, 0.2),
     ("voice", {"sync_gain": 0.1}, {"sync_gain": 0.09}, 0.09, 0.1),

@@ -1,0 +1,37 @@
+"""The column of a list that names each video's audio file."""
+
+from pathlib import Path, PurePosixPath
+
+from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
+from faceloom.curation.manifest._lists.columns import Layout
+from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
+from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
+from faceloom.errors import UserError
+from faceloom.inputs.cell_values import file_path
+from faceloom.inputs.tables import Row, plain
+from faceloom.storage.storage_errors import scrubbed
+
+_NAMES = ("audio_path", "audio_file", "audio")
+_SUFFIXES = AUDIO_SUFFIXES | VIDEO_SUFFIXES
+
+
+def audio_column(layout: Layout, sample: Sample) -> str | None:
+    """The heading that ``--column`` names, or else a known one above names of files: ``audio`` may also say yes or no."""
+    given = [heading for heading, meaning in layout.given.items() if meaning == "audio"]
+    known = [
+        heading
+        for name in _NAMES
+        for heading in layout.undecided
+        if plain(heading) == plain(name)
+        and mostly(PurePosixPath(text_of(row, heading)).suffix.lower() in _SUFFIXES for row in sample.filled(heading))
+    ]
+    return layout._one("audio", given) or next(iter(known), None)
+
+
+def audio_of(row: Row, heading: str, folder: Path) -> str | None:
+    """The path in the cell. One that cannot be read does not cost the row: the build names it as missing."""
+    text = text_of(row, heading)
+    try:
+        return str(file_path(text, folder)) if text else None
+    except (ValueError, UserError):
+        return scrubbed(text)
