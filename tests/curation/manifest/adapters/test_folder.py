@@ -127,7 +127,7 @@ def test_what_only_looks_like_a_video_is_listed_too(tmp_path, put):
 
 
 def test_counts_what_it_passes_over_by_suffix(tmp_path, put):
-    put("a.mp4", "a.wav", "b/c.WAV", "b/readme", "notes.txt")
+    put("a.mp4", "d.wav", "b/c.WAV", "b/readme", "notes.txt")
     assert list_folder(tmp_path).ignored == {"": 1, ".txt": 1, ".wav": 2}
 
 
