@@ -72,6 +72,8 @@ class ClipPipeline:
         with self._clock.step("probe"):
             parts = parts_of(self._clip, probed, self._config.video)
         for part in parts:
+            if self._config.voice.find:
+                part.statistics["audio_only"] = 0.0
             self._store.note(PARTS, [part.sampling.times_s], (self._store.source or "", part))
         return self.decide_parts(parts, all_statistics)
 

@@ -84,8 +84,8 @@ class Judge:
             config, view = self.config, self._shots.view(window, self._reader)
         view.clip_s, view.longer_s, view.others = self.clip_s(window), config.window.longer_s, self._others
         late: dict[str, float] = {}
-        if config.voice.find and config.sound.required and not view.shot.probed.has_audio:
-            late["no_audio"] = 1.0
+        if config.voice.find and config.sound.required:
+            late["no_audio"] = float(not view.shot.probed.has_audio)
         if gain_db := view.shot._hearing.gain_db:
             late["audio_gain_db"] = gain_db
         for measure in self._measures:

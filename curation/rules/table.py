@@ -178,14 +178,8 @@ RULES: tuple[Rule, ...] = (
     Rule("motion", "window", MOTION_RATIO, constant(1)),
     Rule("upscale", "window", statistic("upscale"), setting("crop.max_upscale"), at_most=True),
     Rule("padding", "window", statistic("pad_share"), setting("crop.max_pad_share"), at_most=True),
-    Rule(
-        "no_audio",
-        "window",
-        # It takes what no_speech would reject, and names the cause.
-        where(setting("sound.min_speech_share") > 0, statistic("no_audio"), 0),
-        constant(0),
-        at_most=True,
-    ),
+    # It takes what no_speech would reject, and names the cause. So it is off when that is.
+    Rule("no_audio", "window", statistic("no_audio"), 0 * setting("sound.min_speech_share"), at_most=True),
     *(_rule_of(limit, section) for section, measure in built_in(_DEFAULTS).items() for limit in measure.limits),
 )
 
