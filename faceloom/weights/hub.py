@@ -9,8 +9,9 @@ import json
 import logging
 import re
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,14 @@ logger = logging.getLogger(__name__)
 # Weights, settings, vocabularies and chat templates. Neither code nor pickles.
 _SUFFIXES = (".safetensors", ".json", ".txt", ".model", ".jinja")
 _SCHEDULER = "scheduler"
+_INDEX = ".safetensors.index.json"
+# What transformers and diffusers look for, in their order. They load only the first that is there.
+_DEFAULTS = (
+    "model.safetensors",
+    f"model{_INDEX}",
+    f"diffusion_pytorch_model{_INDEX}",
+    "diffusion_pytorch_model.safetensors",
+)
 
 
 def recorded(model: str) -> HubModel | None:
@@ -88,7 +97,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
         lock = cache / ".locks" / f"faceloom--{hub_id.replace('/', '--')}.lock"
         with downloads.writing_to(cache, "HF_HUB_CACHE"), downloads.one_process_at_a_time(lock):
             if cached(model, *parts) is None:
-                _download(hub_id, revision, files, cache)
+                _download(hub_id, revision, _needed(hub_id, revision, files), cache)
         if (folder := cached(model, *parts)) is None:
             raise downloads.Unavailable("has only a part of it")
     except downloads.Unavailable as error:
@@ -96,6 +105,26 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
             f"{wanted_by}: {model!r} is neither a folder nor in the local cache, and the Hugging Face hub {error}"
         ) from None
     return folder
+
+
+def weights_in(folder: Path) -> list[Path]:
+    """The files of weights that are loaded from ``folder``. Raises ``ValueError`` if their index is damaged."""
+    names = _weights([file.name for file in folder.glob("*") if file.is_file()], folder.joinpath)
+    return [folder / name for name in names if not name.endswith(_INDEX)]
+
+
+def _weights(names: Collection[str], local: Callable[[str], Path]) -> list[str]:
+    """Of the files of a folder, the weights with their index, but not the same weights in another precision or format."""
+    indexes = sorted(name for name in names if name.endswith(_INDEX))
+    first = next((name for name in (*_DEFAULTS, *indexes) if name in names), None)
+    if first is None:
+        return sorted(name for name in names if name.endswith(".safetensors"))
+    if first not in indexes:
+        return [first]
+    try:
+        return [first, *sorted({*json.loads(local(first).read_bytes())["weight_map"].values()})]
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ValueError(f"{first} is no index of weights") from None
 
 
 def _settings(part: str) -> str:
@@ -107,12 +136,12 @@ def _whole(snapshot: Path, part: str) -> bool:
     folder = snapshot / part
     if not (snapshot / _settings(part)).is_file():
         return False
-    for index in folder.glob("*.safetensors.index.json"):
-        try:
-            return all((folder / name).is_file() for name in {*json.loads(index.read_bytes())["weight_map"].values()})
-        except (ValueError, KeyError):
-            return False
-    return part == _SCHEDULER or any(file.is_file() for file in folder.glob("*.safetensors") if "-of-" not in file.name)
+    try:
+        files = weights_in(folder)
+    except ValueError:
+        return False
+    is_all = any(folder.glob(f"*{_INDEX}")) or any("-of-" not in file.name for file in files)
+    return part == _SCHEDULER or (is_all and all(file.is_file() for file in files))
 
 
 def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile"]:
@@ -138,6 +167,24 @@ def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile
     # The settings come last, so that nobody finds a part before its other files are there and checked.
     last = set(map(_settings, parts))
     return sorted(files, key=lambda file: file.path in last)
+
+
+def _needed(hub_id: str, revision: str, files: Sequence["RepoFile"]) -> list["RepoFile"]:
+    """``files`` without the weights that would not be loaded. Downloads the indexes that tell."""
+    from huggingface_hub import hf_hub_download
+
+    def local(part: Path, name: str) -> Path:
+        with _asking(f"broke off the download of {part / name}"):
+            return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
+
+    paths, loaded = [Path(file.path) for file in files], set[Path]()
+    for part in {path.parent for path in paths}:
+        try:
+            names = _weights([path.name for path in paths if path.parent == part], partial(local, part))
+        except ValueError as error:
+            raise downloads.Unavailable(f"sent a damaged model: {error}") from None
+        loaded.update(part / name for name in names)
+    return [file for file in files if ".safetensors" not in file.path or Path(file.path) in loaded]
 
 
 def _download(hub_id: str, revision: str, files: Sequence["RepoFile"], cache: Path) -> None:

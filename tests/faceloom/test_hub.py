@@ -1,5 +1,6 @@
 """Models of the hub, through the hub's real client. It reads its settings on import, so each fetch is a process."""
 
+import json
 import os
 import subprocess
 import sys
@@ -85,6 +86,29 @@ def test_any_other_model_is_fetched_at_its_newest_revision(python, server):
     server.publish("us/see", "1" * 40, FILES, "main")
     python(fetch)
     assert content(hub.cached("us/see")) == FILES
+
+
+def shards(index, *names):
+    return dict.fromkeys(names, b"shard") | {index: json.dumps({"weight_map": dict(enumerate(names))}).encode()}
+
+
+def test_only_the_weights_that_are_loaded_are_fetched(python, server):
+    fp32 = shards(f"{WEIGHTS}.index.fp32.json", "model.fp32-00001-of-00001.safetensors")
+    default = shards(f"{WEIGHTS}.index.json", "model-00001-of-00002.safetensors", "model-00002-of-00002.safetensors")
+    wanted = {
+        "us/whole": FILES,
+        "us/sharded": {"config.json": b"{}", **default},
+        "us/vae": {"config.json": b"{}", "diffusion_pytorch_model.safetensors": b"vae"},
+    }
+    others = {
+        "us/whole": fp32 | default,
+        "us/sharded": fp32 | {"consolidated.safetensors": b"all"},
+        "us/vae": {"diffusion_pytorch_model.fp16.safetensors": b"half"},
+    }
+    for name, files in wanted.items():
+        server.publish(name, "1" * 40, files | others[name], "main")
+    python(f"[hub.fetch(name, wanted_by='key') for name in {[*wanted]}]")
+    assert {name: content(hub.cached(name)) for name in wanted} == wanted
 
 
 def test_a_hub_that_never_answers_is_given_up_whatever_the_clients_timeouts(python, server):
