@@ -7,11 +7,10 @@ from dataclasses import dataclass
 import numpy as np
 
 from faceloom.curation._audio.pauses import Speech, fitted, uncovered
-from faceloom.curation._audio.said import Transcript, Word
+from faceloom.curation._audio.said import MISSED_S, Transcript, Word
 from faceloom.curation._audio.speech import SOUND_RATE, SpeechFinder
 from faceloom.curation._audio.whisper import Heard
 
-_MISSED_S = 1.0  # of speech without a word; less may be a filler or a laugh, which Whisper leaves out
 _MARGIN_S = 0.1
 _MOST_RETRIES = 2  # per piece
 
@@ -68,13 +67,14 @@ class Recording:
         found = self._words(start_s, end_s)
         spoken = Counter(language for _, _, language in found).most_common(1)
         missed = [(a, b) for piece in self._among(start_s, end_s) for a, b in piece.missed if a < end_s and start_s < b]
-        words = tuple(word for word, _, _ in found)
-        return Transcript(spoken[0][0] if spoken else "", words, (start_s, end_s), missed=tuple(missed))
-
-    def confidence(self, start_s: float, end_s: float) -> float | None:
-        """The mean probability of the words that reach into this span; None if there are none."""
-        found = self._words(start_s, end_s)
-        return float(np.mean([probability for _, probability, _ in found])) if found else None
+        return Transcript(
+            spoken[0][0] if spoken else "",
+            tuple(word for word, _, _ in found),
+            (start_s, end_s),
+            missed=tuple(missed),
+            speech=tuple((a, b) for a, b in self.runs.tolist() if a < end_s and start_s < b),
+            probabilities=tuple(probability for _, probability, _ in found) or None,
+        )
 
     def _words(self, start_s: float, end_s: float) -> list[tuple[Word, float, str]]:
         return [
@@ -98,8 +98,9 @@ class Recording:
         if heard.no_speech:
             return _Piece(heard.language, [], [])
         # Whisper sometimes skips a sentence, stops early or falls into a loop. It rarely does so again on that part alone.
+        language = self._tools.language or heard.language  # the setting may also name a script
         for first_s, last_s in self._missed(start_s, end_s, words)[:_MOST_RETRIES] if words else ():
-            more = self._hear(max(start_s, first_s - _MARGIN_S), min(end_s, last_s + _MARGIN_S), heard.language)[1]
+            more = self._hear(max(start_s, first_s - _MARGIN_S), min(end_s, last_s + _MARGIN_S), language)[1]
             more = [(Word(w.text, *np.clip(w[1:], first_s, last_s).tolist()), sure) for w, sure in more]
             words = sorted([*words, *more], key=lambda each: each[0].start_s + each[0].end_s)
         zero = self.start_s
@@ -112,7 +113,7 @@ class Recording:
     def _hear(self, start_s: float, end_s: float, language: str | None) -> tuple[Heard, list[tuple[Word, float]]]:
         blocks = list(self._read(self.start_s + start_s, end_s - start_s))
         if not blocks:
-            return Heard(language or ""), []
+            return Heard((language or "").partition("-")[0]), []
         heard = self._tools.whisper(np.concatenate(blocks, axis=1)[0], language)
         spans = fitted(_spans(heard.words) + start_s, self._speech.within(start_s, end_s))
         found = zip(heard.words, spans.tolist(), heard.probabilities, strict=True)
@@ -124,7 +125,7 @@ class Recording:
         parts = uncovered(self._speech.within(start_s, end_s), spans)
         after = np.searchsorted(spans[:, 1], parts[:, 0], side="right")
         groups = (parts[after == word] for word in np.unique(after))
-        return [(float(g[0, 0]), float(g[-1, 1])) for g in groups if not words or np.diff(g).sum() >= _MISSED_S]
+        return [(float(g[0, 0]), float(g[-1, 1])) for g in groups if not words or np.diff(g).sum() >= MISSED_S]
 
 
 def _spans(words: Iterable[Word]) -> np.ndarray:

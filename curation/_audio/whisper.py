@@ -4,7 +4,7 @@ The search is done here, not by transformers' ``generate``. That one gives times
 attention of all heads, and lets a loop run to the last token.
 """
 
-import json
+import inspect
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -14,14 +14,15 @@ from typing import Any
 
 import numpy as np
 
+from faceloom.curation._audio import whisper_folder
 from faceloom.curation._audio.said import Word
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.errors import UserError
 from faceloom.host.device import repeatable_inference, torch_device
 
 MODEL_KEY = "measures.transcript.model"
-FILES = ("config.json", "generation_config.json", "preprocessor_config.json", "tokenizer.json")
-"""What is read besides the weights."""
+SCRIPTS = {"zh-Hans": "以下是普通话的句子。", "zh-Hant": "以下是普通話的句子。"}
+"""Whisper has one code for both scripts of Chinese. It goes on in the script of the text that seems to come before."""
 
 _STEP_S = 0.02  # of the encoder's output
 _TOKENS_PER_S = 25  # more than any language needs; Indian scripts take several tokens per letter
@@ -49,7 +50,6 @@ class Whisper:
 
     def __init__(self, folder: Path, device: str) -> None:
         import torch
-        from tokenizers import Tokenizer
         from transformers import WhisperFeatureExtractor, WhisperForConditionalGeneration
 
         torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
@@ -61,9 +61,8 @@ class Whisper:
             raise UserError(f"{MODEL_KEY}: {folder} lacks {absent[0]}; give a whole Whisper model")
         self._model: Any = torch.nn.Module.to(model, self._device)
         self._features = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
-        self._tokenizer = Tokenizer.from_file(str(folder / "tokenizer.json"))
-        self._languages = languages(folder)
-        settings = json.loads((folder / "generation_config.json").read_bytes())
+        self._tokenizer = whisper_folder.tokenizer(folder)
+        self._languages, settings = whisper_folder.languages(folder), whisper_folder.settings(folder)
         self._end = self._token("endoftext")
         self._suppressed = [token for token in settings.get("suppress_tokens") or () if token < self._end]
         layers, heads = model.config.decoder_layers, model.config.decoder_attention_heads
@@ -73,12 +72,19 @@ class Whisper:
         self._heads = listed if listed and all(layer < layers for layer, _ in listed) else upper_half
 
     def __call__(self, audio: np.ndarray, language: str | None = None) -> Heard:
-        """What is said in ``audio``, float32 ``[N]`` at 16 kHz. Without ``language``, that is detected."""
+        """What is said in ``audio``, float32 ``[N]`` at 16 kHz. Without ``language``, that is detected.
+
+        ``language`` is Whisper's code, or one of :data:`SCRIPTS`.
+        """
+        before: list[int] = []
+        if primer := SCRIPTS.get(language or ""):
+            before = [self._token("startofprev"), *self._tokenizer.encode(f" {primer}", add_special_tokens=False).ids]
+            language = "zh"
         seconds = len(audio) / SOUND_RATE
         features = self._features(audio, sampling_rate=SOUND_RATE, return_tensors="pt").input_features
         with repeatable_inference(), ExitStack() as hooks:
             decoding = _Decoding(self._model, features.to(self._device), self._heads, hooks)
-            first = decoding.next([self._token("startoftranscript")])
+            first = decoding.next([*before, self._token("startoftranscript")])
             no_speech = math.exp(_log_softmax(first)[self._token("notimestamps") - 1]) > _NO_SPEECH
             task = []
             if self._languages:
@@ -86,7 +92,8 @@ class Whisper:
                 task = [self._languages[language], self._token("transcribe")]
             language = language or "en"
             tokens, scores = self._search(decoding, [*task, self._token("notimestamps")], seconds)
-            if not tokens or np.mean(scores) < _LEAST_LOG_PROBABILITY:
+            echoed = primer and primer[:-1] in self._tokenizer.decode(tokens)  # in place of what it cannot make out
+            if not tokens or echoed or np.mean(scores) < _LEAST_LOG_PROBABILITY:
                 return Heard(language, no_speech=no_speech)
             attention = decoding.attention(len(scores), max(1, int(seconds / _STEP_S)))
         starts_s = align(attention) * _STEP_S
@@ -98,12 +105,13 @@ class Whisper:
 
     def _token(self, name: str) -> int:
         if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
-            raise UserError(f"{MODEL_KEY}: its tokenizer.json lacks <|{name}|>; give a whole Whisper model")
+            raise UserError(f"{MODEL_KEY}: its tokenizer lacks <|{name}|>; give a whole Whisper model")
         return int(token)
 
     def _search(self, decoding: "_Decoding", given: list[int], seconds: float) -> tuple[list[int], list[float]]:
         """The most likely token at each step, and the log-probabilities of these and of the one that follows them."""
-        most = min(self._model.config.max_target_positions - len(given) - 2, round(_TOKENS_PER_S * (seconds + 1)))
+        room = self._model.config.max_target_positions - decoding.length - len(given) - 1
+        most = min(room, round(_TOKENS_PER_S * (seconds + 1)))
         tokens: list[int] = []
         scores: list[float] = []
         while True:
@@ -140,6 +148,10 @@ class _Decoding:
 
     def __init__(self, model: Any, features: Any, heads: Sequence[tuple[int, int]], hooks: ExitStack) -> None:
         self._model, self._heads, self._cache = model, heads, None
+        self.length = 0
+        # transformers has renamed this argument, and its decoder ignores those that it does not know.
+        renamed = "cache" in inspect.signature(model.model.decoder.forward).parameters
+        self._cache_name = "cache" if renamed else "past_key_values"
         self._encoded = model.model.encoder(features).last_hidden_state
         self._queries: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
         self._keys: dict[int, list[Any]] = {layer: [] for layer, _ in heads}
@@ -154,9 +166,9 @@ class _Decoding:
 
         given = torch.tensor([tokens], device=self._encoded.device)
         found = self._model.model.decoder(
-            input_ids=given, encoder_hidden_states=self._encoded, past_key_values=self._cache, use_cache=True
+            input_ids=given, encoder_hidden_states=self._encoded, use_cache=True, **{self._cache_name: self._cache}
         )
-        self._cache = found.past_key_values
+        self._cache, self.length = getattr(found, self._cache_name), self.length + len(tokens)
         return np.asarray(self._model.proj_out(found.last_hidden_state[0, -1]).cpu().numpy())
 
     def attention(self, tokens: int, steps: int) -> np.ndarray:
@@ -170,13 +182,6 @@ class _Decoding:
             queries = torch.stack([each[-1, own] for each in self._queries[layer][1 : tokens + 1]])  # 0: the language
             found.append((queries @ self._keys[layer][0][:steps, own].T / math.sqrt(width)).softmax(-1))
         return np.asarray(torch.stack(found).cpu().numpy())
-
-
-def languages(folder: Path) -> dict[str, int]:
-    """The token of each language that the model knows, by its code; none if it knows only English."""
-    settings = json.loads((folder / "generation_config.json").read_bytes())
-    listed = settings.get("lang_to_id") if settings.get("is_multilingual", True) else None
-    return {name.strip("<|>"): token for name, token in sorted((listed or {}).items())}
 
 
 def looping(tokens: Sequence[int]) -> int:

@@ -5,11 +5,11 @@ import unicodedata
 from collections.abc import Collection
 from pathlib import Path
 
-from faceloom.curation._audio.said import LANGUAGE_COLUMN, TRANSCRIPT, WORDS_COLUMN, Transcript, Word
+from faceloom.curation._audio.said import CONFIDENCE_COLUMN, LANGUAGE_COLUMN, TRANSCRIPT, WORDS_COLUMN, Transcript, Word
 from faceloom.curation._measured import measured_rows
 from faceloom.errors import UserError
 
-__all__ = ["Transcript", "Word", "prompt", "tells_speech", "transcripts"]
+__all__ = ["Transcript", "Word", "prompt", "quotes_chinese", "tells_speech", "transcripts"]
 
 _CODES = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
@@ -30,6 +30,12 @@ _DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff0
 _BRACKETS = re.compile(r"[<>\[\]]")
 _SPEECH = re.compile(r'The person says[^:]*: "|<d>|No one speaks\.')
 _H3_LATER_FIELDS = re.compile(r"\b(?:overall_soundscape|non_diegetic_music):")
+_H3_FIELD = re.compile(r" ?\b((?:integrated_multimodal_description|overall_soundscape|non_diegetic_music):)")
+# In prompts for clips with references, the text of each field begins below its name.
+_H3_FIELD_WITH_REFERENCES = re.compile(
+    r" ?\b((?:subject_definitions|summary|retention_analysis|detailed_description|overall_soundscape|non_diegetic_music):) ?"
+)
+_CHINESE = re.compile(r'The person says in Chinese: "|<d>\[Chinese\]')
 
 
 def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
@@ -38,10 +44,16 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     Raises :class:`UserError` if they are damaged, or if the measuring is unfinished.
     """
     wanted, found = set(clip_ids), {}
+    # Apart from the others, because a user's own measure of this name need not have it.
+    confidence = {
+        row["clip_id"]: row.get(CONFIDENCE_COLUMN)
+        for row in measured_rows(dataset, part, TRANSCRIPT, [CONFIDENCE_COLUMN])
+    }
     for row in measured_rows(dataset, part, TRANSCRIPT, [WORDS_COLUMN, LANGUAGE_COLUMN]):
         if row["clip_id"] in wanted and row[WORDS_COLUMN] is not None:
             try:
-                found[row["clip_id"]] = Transcript.from_json(row.get(LANGUAGE_COLUMN) or "", row[WORDS_COLUMN])
+                language, sure = row.get(LANGUAGE_COLUMN) or "", confidence.get(row["clip_id"])
+                found[row["clip_id"]] = Transcript.from_json(language, row[WORDS_COLUMN], sure)
             except (ValueError, TypeError) as error:
                 raise UserError(
                     f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure writes it ({error})"
@@ -50,19 +62,27 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
 
 
 def prompt(convention: str | None, caption: str, said: Transcript | None) -> str:
-    """One line: the ``caption``, and what is ``said`` as the model of the ``convention`` was trained to read it.
+    """The ``caption``, and what is ``said``, as the model of the ``convention`` was trained to read them.
 
-    Without a convention, the caption is returned as it is. Words are left out if they are unknown or not complete, or if
-    the caption already has them.
+    Without a convention, the caption is returned as it is. Speech that was not understood is neither quoted nor denied, and
+    words that the caption already has are not repeated. The prompt is one line, but for the fields of MiniMax-H3.
     """
     if convention is None:
         return caption
     if convention not in ("ltx2", "h3"):
         raise ValueError(f"there is no convention {convention!r} for speech")
-    caption = _line(caption)
-    if said is None or not said.complete:
+    text = _with_speech(convention, _line(caption), said)
+    if convention == "ltx2":
+        return text
+    if "subject_definitions:" in text:
+        return _H3_FIELD_WITH_REFERENCES.sub(r"\n\n\1\n", text).strip()
+    return _H3_FIELD.sub(r"\n\n\1", text).strip()
+
+
+def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
+    if said is None or said.understood is None:
         return caption
-    language, words = _LANGUAGES.get(said.language), _line(said.text)
+    language, words = _LANGUAGES.get(said.language), _line(said.understood)
     if words and words.casefold() in caption.casefold() and len(said.words) > 2:
         return caption
     if convention == "ltx2":
@@ -74,7 +94,7 @@ def prompt(convention: str | None, caption: str, said: Transcript | None) -> str
     if not words or "<d>" in caption:
         return caption
     speech = f"The person (S1) says: <d>{f'[{language}] ' if language else ''}{words}</d>"
-    # In a caption with H3's three fields, speech belongs to the first.
+    # In a caption with H3's fields, speech belongs to the description, which comes before these.
     at = found.start() if (found := _H3_LATER_FIELDS.search(caption)) else len(caption)
     return f"{_joined(caption[:at].rstrip(), speech)} {caption[at:]}".rstrip()
 
@@ -82,6 +102,11 @@ def prompt(convention: str | None, caption: str, said: Transcript | None) -> str
 def tells_speech(text: str) -> bool:
     """Whether a prompt says what is spoken, or that nothing is."""
     return _SPEECH.search(text) is not None
+
+
+def quotes_chinese(text: str) -> bool:
+    """Whether a prompt has words in Chinese."""
+    return _CHINESE.search(text) is not None
 
 
 def _line(text: str) -> str:

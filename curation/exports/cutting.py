@@ -388,7 +388,7 @@ class ClipCutter:
                 "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             }
             if kept.said is not None:
-                known |= {"transcript": kept.said.text if kept.said.complete else None, "language": kept.said.language}
+                known |= {"transcript": kept.said.understood, "language": kept.said.language}
         write_atomic(path, json.dumps(known, ensure_ascii=False).encode())
 
 

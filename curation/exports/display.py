@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
-from faceloom.curation.exports._words import tells_speech
+from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
@@ -28,13 +28,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     sizes: Counter[tuple[int, int]] = Counter()
     lengths: Counter[int] = Counter()
     failed: list[dict[str, str]] = []
-    with_words = 0
+    with_words = in_chinese = 0
     for table in outcomes:
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         if plan.target.speech is not None:
             with_words += sum(map(tells_speech, rows["caption"].to_pylist()))
+            in_chinese += sum(map(quotes_chinese, rows["caption"].to_pylist()))
         if plan.shapes is not None:
             sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
         if plan.record.shorter:
@@ -67,7 +68,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         if arguments:
             yield f"for the trainer: {arguments}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
-        yield from audio_notes(plan, counts["exported"], with_words)
+        yield from audio_notes(plan, counts["exported"], with_words, in_chinese)
 
 
 def _reason_lines(reasons: Counter[str]) -> Iterator[str]:

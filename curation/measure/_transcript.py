@@ -1,6 +1,5 @@
 """The measure ``transcript``: what is said in each window, by Whisper."""
 
-import json
 import math
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,10 +9,11 @@ import av
 import numpy as np
 from safetensors import SafetensorError, safe_open
 
+from faceloom.curation._audio import whisper_folder
 from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.transcribing import Recording, Tools
-from faceloom.curation._audio.whisper import FILES, MODEL_KEY, Whisper, languages
+from faceloom.curation._audio.whisper import MODEL_KEY, SCRIPTS, Whisper
 from faceloom.curation.footage.sample_video import sound_blocks
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
@@ -36,7 +36,8 @@ class Transcription(Measure):
     model: str = CPU_MODEL
     """Whisper in the format of transformers: a folder, or an id on the Hugging Face hub."""
     language: str | None = None
-    """The code of the language that is spoken, such as `en` or `pt`. By default it is detected."""
+    """The code of the language that is spoken, such as `en` or `pt`; `zh-Hans` and `zh-Hant` also choose the script of
+    Chinese. By default it is detected."""
 
     name = "transcript"
     statistics = {
@@ -69,7 +70,7 @@ class Transcription(Measure):
         if row := hub.recorded(self.model):
             return [*super().weight_hashes(), row.revision]
         folder = self._folder()
-        files = (*sorted(folder.glob("*.safetensors")), *(folder / name for name in FILES))
+        files = (*sorted(folder.glob("*.safetensors")), *whisper_folder.files(folder))
         return [*super().weight_hashes(), *map(file_sha256, files)]
 
     def load(self, device: str) -> Tools:
@@ -93,11 +94,11 @@ class Transcription(Measure):
         if recording is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
         stored = recording.said(max(around[0], recording.start_s), min(around[1], recording.end_s))
-        said = stored.between(*clip)
+        said, touched = stored.between(*clip), recording.said(*clip)
         return {
-            "confidence": recording.confidence(*clip) if said.complete else 0.0,
+            "confidence": touched.confidence if said.is_whole else 0.0,
             "text": said.text,
-            "language": recording.said(*clip).language or stored.language or None,
+            "language": touched.language or stored.language or None,
             "words": stored.to_json(),
         }
 
@@ -131,29 +132,31 @@ class Transcription(Measure):
         if self.model in _PARAMETERS:
             return _PARAMETERS[self.model]
         count = 0
-        for file in self._folder().glob("*.safetensors"):
+        for file in hub.weights_in(self._folder()):
             try:
                 with safe_open(file, "np") as stored:
                     count += sum(math.prod(stored.get_slice(name).get_shape()) for name in stored.keys())  # noqa: SIM118
-            except SafetensorError as error:
+            except (SafetensorError, OSError) as error:
                 raise UserError(f"{MODEL_KEY}: {file} is damaged ({error}); download it again") from None
         return count
 
     def _folder(self) -> Path:
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
         remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
-        lacking = [name for name in (*FILES, "*.safetensors") if not any(folder.glob(name))]
-        if lacking:
-            raise UserError(f"{MODEL_KEY}: {self.model!r} has no {lacking[0]}; {remedy}")
+        lacking = [file.name for file in whisper_folder.files(folder) if not file.is_file()]
+        if lacking or not any(folder.glob("*.safetensors")):
+            raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*lacking, '*.safetensors'][0]}; {remedy}")
         try:
-            kind, known = json.loads((folder / "config.json").read_bytes()).get("model_type"), languages(folder)
-        except (ValueError, AttributeError) as error:
+            kind, known = whisper_folder.settings(folder).get("model_type"), [*whisper_folder.languages(folder)]
+            hub.weights_in(folder)
+        except (ValueError, AttributeError, KeyError, TypeError) as error:
             raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
         if kind != "whisper":
             raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {kind}; {remedy}")
-        if self.language is not None and self.language not in (known or ["en"]):
+        known = sorted([*known, *(SCRIPTS if "zh" in known else ())]) or ["en"]
+        if self.language is not None and self.language not in known:
             raise UserError(
                 f"measures.transcript.language: {self.model} does not know {self.language!r}; choose one of: "
-                f"{', '.join(known or ['en'])}"
+                f"{', '.join(known)}"
             )
         return folder

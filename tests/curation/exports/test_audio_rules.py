@@ -74,6 +74,23 @@ def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, s
     assert f"no words in 4 of 5 prompts; run `faceloom measure {dataset} --measure transcript`" in told
 
 
+@pytest.mark.parametrize(
+    ("settings", "advice"),
+    [
+        ({}, "--set measures.transcript.model=openai/whisper-large-v3-turbo, and set measures.transcript.language"),
+        ({"model": "openai/whisper-large-v3-turbo", "language": "zh-Hant"}, "fine-tuned for the language"),
+    ],
+)
+def test_prompts_without_words_are_counted_and_a_better_model_is_named(tmp_path, settings, advice):
+    dataset = built(tmp_path, "sound.measure=false")
+    record = DatasetRecord.load(dataset)
+    record.model_copy(update={"config": record.config | {"measures": {"transcript": settings}}}).save(dataset)
+    _, told = exported(dataset, "ltx2", ['a person. The person says in Chinese: "你好"'])
+    assert "no words in 4 of 5 prompts; their speech was not understood" in told
+    assert advice in told
+    assert ("traditional characters for 1 prompt;" in told) == (not settings)
+
+
 def test_the_reasons_add_up_and_numbers_do_not_split_them():
     lines = list(_reason_lines(Counter({"lasts 2.7 s": 2, "lasts 3 s": 1} | dict.fromkeys("abcdefghijk", 2))))
     assert (lines[0], lines[-1]) == ("3 × lasts 2.7 s, or the like", "4 for 2 other reasons")

@@ -1,5 +1,6 @@
 """The measure ``transcript`` around a listener that knows words by their pitch, so that every word and time is known."""
 
+from dataclasses import replace
 from itertools import pairwise
 
 import numpy as np
@@ -12,6 +13,7 @@ from faceloom.curation._audio.transcribing import Recording, Tools
 from faceloom.curation._audio.whisper import Heard
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.exports._words import prompt
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
 from faceloom.curation.measure._transcript import Transcription
@@ -59,7 +61,7 @@ class Listener:
         lost = self._deaf | (self._skips if ends.keys() - self._skips else set())
         spans = zip(ends, pairwise([0.0, *ends.values()]), strict=True)
         words = tuple(Word(f" w{n}", *span) for n, span in spans if n not in lost)
-        return Heard(language or "de", words, (0.8,) * len(words))
+        return Heard(language or "de", words, (0.9,) * len(words))
 
 
 def sentences(count):
@@ -105,6 +107,39 @@ def test_a_skipped_sentence_is_heard_again_and_a_lost_one_is_marked():
     assert (stored.between(0, 5.8).complete, stored.between(4, 8).complete) == (True, False)
 
 
+@pytest.mark.parametrize(
+    ("heard", "spans", "ending"),
+    [
+        (Heard("hi", no_speech=True), sentences(5), ""),
+        (Heard("hi", (Word(" a", 0.5, 9.0),), (0.99,)), [(0.5, 9.0)], ""),
+        (Heard("hi", (Word(" a", 1.0, 1.5),), (0.49,)), [(1.0, 1.5)], ""),
+        (Heard("hi", (Word(" a", 6.0, 6.5),), (0.99,)), [(3.0, 3.6), (6.0, 6.5)], ""),
+        (Heard("hi", (Word(" a", 6.0, 6.5),), (0.99,)), [(6.0, 6.5)], ". No one speaks."),
+        (Heard("hi", (Word(" a", 1.0, 1.5),), (0.99,)), [(1.0, 1.5)], '. The person says in Hindi: "a"'),
+    ],
+    ids=["taken for noise", "one word for all", "a guess", "a word is left out", "silent", "understood"],
+)
+def test_speech_that_is_heard_but_not_understood_is_neither_quoted_nor_denied(heard, spans, ending):
+    def whisper(audio, language):
+        zero_s = spans[0][0] - 0.3  # where the piece begins
+        return replace(heard, words=tuple(Word(text, a - zero_s, b - zero_s) for text, a, b in heard.words))
+
+    said = Recording.of(talk(spans, 10), 0.0, Tools(Loudness(), whisper)).said(0, 10)
+    stored = Transcript.from_json(said.language, said.to_json())
+    assert prompt("ltx2", "A man", stored.between(0, 5)) == f"A man{ending}"
+
+
+def test_speech_that_is_heard_again_keeps_the_chosen_script():
+    listener, asked = Listener(skips=(3, 4, 5)), []
+
+    def whisper(audio, language):
+        asked.append(language)
+        return listener(audio, "zh")
+
+    assert Recording.of(talk(sentences(3), 6), 0.0, Tools(Loudness(), whisper, "zh-Hans")).said(0, 6).language == "zh"
+    assert asked == ["zh-Hans"] * 2
+
+
 @pytest.mark.parametrize("level", [0, 0.1])
 def test_whisper_is_not_asked_where_silero_hears_no_speech(level):
     listener = Listener()
@@ -141,7 +176,7 @@ def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_pat
     assert decision.texts["transcript_text"] == heard(start_s, start_s + 49 / draft.meta["fps"])
     assert (decision.texts["transcript_language"], decision.statistics["transcript_confidence"]) == (
         "de",
-        pytest.approx(0.8),
+        pytest.approx(0.9),
     )
     stored = Transcript.from_json("de", decision.texts["transcript_words"])
     longer = stored.between(*(np.array(longer_s) - moved_ms / 1000))

@@ -1,10 +1,13 @@
 """Whisper's search and word times: on a tiny random model against transformers, and on the real ``whisper-tiny``."""
 
+import inspect
 import json
 import os
+import shutil
 from contextlib import ExitStack
 from ctypes.util import find_library
 from itertools import combinations_with_replacement, product
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -17,9 +20,10 @@ from bench import transcripts as bench
 from faceloom.curation._audio.transcribing import Recording
 from faceloom.curation._audio.whisper import Whisper, _Decoding, align, looping
 from faceloom.curation.measure._transcript import Transcription
+from faceloom.errors import UserError
 from faceloom.weights import hub
 
-SPECIAL = ("endoftext", "startoftranscript", "en", "zh", "transcribe", "nospeech", "notimestamps")
+SPECIAL = ("endoftext", "startoftranscript", "en", "zh", "transcribe", "startofprev", "nospeech", "notimestamps")
 HEADS = [(0, 1), (1, 0)]
 
 
@@ -46,7 +50,7 @@ def random_whisper(folder):
     config = WhisperConfig(
         **{f"{half}_{name}": size for half in ("encoder", "decoder") for name, size in sizes.items()},
         **dict.fromkeys(("pad_token_id", "bos_token_id", "eos_token_id", "decoder_start_token_id"), 256),
-        vocab_size=263,
+        vocab_size=264,
         d_model=16,
         init_std=0.3,
         begin_suppress_tokens=None,
@@ -60,7 +64,7 @@ def random_whisper(folder):
 
 
 def test_tokens_and_attention_are_those_of_transformers(folder):
-    whisper, features, given = Whisper(folder, "cpu"), torch.randn(1, 80, 3000), [258, 260, 262]
+    whisper, features, given = Whisper(folder, "cpu"), torch.randn(1, 80, 3000), [258, 260, 263]
     with torch.inference_mode(), ExitStack() as hooks:
         decoding = _Decoding(whisper._model, features, HEADS, hooks)
         decoding.next([257])
@@ -72,6 +76,101 @@ def test_tokens_and_attention_are_those_of_transformers(folder):
     assert tokens == found.logits[0, 3:-1, :257].argmax(-1).tolist()
     expected = [found.cross_attentions[layer][0, head, 3:] for layer, head in HEADS]
     np.testing.assert_allclose(attention, np.stack(expected), rtol=1e-3, atol=1e-7)
+
+
+def fed(whisper, language):
+    """The tokens that the decoder is given for half a second of noise, and what is heard."""
+    tokens = []
+    with whisper._model.model.decoder.embed_tokens.register_forward_hook(
+        lambda _, x, y: tokens.extend(x[0][0].tolist())
+    ):
+        return tokens, whisper(bench.noise(8000), language)
+
+
+@pytest.mark.parametrize(("language", "letter"), [("zh-Hans", "话"), ("zh-Hant", "話")])
+def test_a_sentence_in_the_chosen_script_comes_before_chinese(folder, language, letter):
+    tools = Transcription(model=str(folder), language=language).load("cpu")
+    tokens, heard = fed(tools.whisper, tools.language)
+    start = tokens.index(257)
+    assert (tokens[0], tokens[start : start + 4], heard.language) == (261, [257, 259, 260, 263], "zh")
+    assert letter in tools.whisper._tokenizer.decode(tokens[1:start])
+    assert fed(tools.whisper, "zh")[0][0] == 257
+
+
+def test_that_sentence_is_never_taken_for_speech(folder, monkeypatch):
+    whisper = Whisper(folder, "cpu")
+    search = whisper._search
+    for text, words in (("以下是普通话的句子", 0), ("欢迎", 2)):
+        tokens = whisper._tokenizer.encode(text).ids
+        found = tokens, [0.0] * (len(tokens) + 1)
+        monkeypatch.setattr(whisper, "_search", lambda *given, found=found: search(*given) and found)
+        assert len(whisper(bench.noise(8000), "zh-Hans").words) == words
+
+
+def without_the_table(folder):
+    (folder / "generation_config.json").write_text(json.dumps({"alignment_heads": HEADS}))
+
+
+def without_settings_for_generating(folder):
+    (folder / "generation_config.json").unlink()
+
+
+def with_vocabulary_and_merges(folder):
+    vocabulary = json.loads((folder / "tokenizer.json").read_bytes())["model"]["vocab"] | {"<|endoftext|>": 256}
+    added = {f"<|{name}|>": token for token, name in enumerate(SPECIAL[1:], 257)}
+    (folder / "vocab.json").write_text(json.dumps(vocabulary))
+    (folder / "added_tokens.json").write_text(json.dumps(added))
+    (folder / "merges.txt").write_text("#version: 0.2\n")
+    (folder / "tokenizer.json").unlink()
+    without_the_table(folder)
+
+
+def with_one_file_for_the_processor(folder):
+    features = json.loads((folder / "preprocessor_config.json").read_bytes())
+    (folder / "processor_config.json").write_text(json.dumps({"feature_extractor": features}))
+    (folder / "preprocessor_config.json").unlink()
+
+
+@pytest.mark.parametrize(
+    "save",
+    [without_the_table, without_settings_for_generating, with_vocabulary_and_merges, with_one_file_for_the_processor],
+)
+def test_a_fine_tuned_model_hears_the_same_however_it_was_saved(folder, tmp_path, save):
+    save(shutil.copytree(folder, tmp_path / "tuned"))
+    measure = Transcription(model=str(tmp_path / "tuned"), language="zh")
+    tuned, usual = measure.load("cpu").whisper, Whisper(folder, "cpu")
+    assert fed(tuned, None) == fed(usual, None)
+    assert tuned._tokenizer.decode(usual._tokenizer.encode(" 你好, sir").ids) == " 你好, sir"
+    assert len(measure.weight_hashes()) >= 5
+
+
+def test_a_model_for_english_alone_is_known_by_the_size_of_its_vocabulary(folder, tmp_path):
+    tuned = shutil.copytree(folder, tmp_path / "tuned")
+    without_the_table(tuned)
+    (tuned / "config.json").write_text('{"model_type": "whisper", "vocab_size": 51864}')
+    with pytest.raises(UserError, match=r"choose one of: en$"):
+        Transcription(model=str(tuned), language="zh").fetch()
+
+
+def test_weights_in_another_precision_do_not_count_as_parameters(folder, tmp_path):
+    both = shutil.copytree(folder, tmp_path / "both")
+    shutil.copy(both / "model.safetensors", both / "model.fp32-00001-of-00001.safetensors")
+    loaded = WhisperForConditionalGeneration.from_pretrained(both).num_parameters()
+    assert Transcription(model=str(both))._parameters() == loaded
+
+
+def test_the_decoder_keeps_its_context_when_transformers_renames_the_cache(folder):
+    whisper = Whisper(folder, "cpu")
+    expected, decoder = fed(whisper, "en"), whisper._model.model.decoder
+    real = decoder.forward
+    name = "cache" if "cache" in inspect.signature(real).parameters else "past_key_values"
+
+    def forward(input_ids, encoder_hidden_states, cache=None, use_cache=None, **ignored):
+        found = real(input_ids, encoder_hidden_states=encoder_hidden_states, use_cache=use_cache, **{name: cache})
+        return SimpleNamespace(last_hidden_state=found.last_hidden_state, cache=found[name])
+
+    decoder.forward = forward
+    assert fed(whisper, "en") == expected
 
 
 def test_words_that_the_model_only_guesses_are_dropped(folder):
