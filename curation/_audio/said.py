@@ -12,7 +12,7 @@ TRANSCRIPT = "transcript"
 """The name of the measure that finds the words."""
 LANGUAGE_COLUMN, WORDS_COLUMN = "transcript_language", "transcript_words"
 CONFIDENCE_COLUMN = "transcript_confidence"
-LEAST_CONFIDENCE = 0.8
+LEAST_CONFIDENCE = 0.85
 """Words are quoted from this confidence on. ``bench.quotations`` measures how wrong they are below and above it."""
 MISSED_S = 1.0
 """Of speech without a word; less may be a filler or a laugh, which Whisper leaves out."""
