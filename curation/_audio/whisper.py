@@ -55,7 +55,12 @@ class Whisper:
         torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
         self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of the measure transcript")
         model, report = WhisperForConditionalGeneration.from_pretrained(
-            folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
+            folder,
+            dtype=torch.float32,
+            local_files_only=True,
+            use_safetensors=True,
+            use_kernels=False,  # newer versions would fetch them from the hub, which a worker may not reach
+            output_loading_info=True,
         )
         if absent := sorted(report["missing_keys"]):
             raise UserError(f"{MODEL_KEY}: {folder} lacks {absent[0]}; give a whole Whisper model")
