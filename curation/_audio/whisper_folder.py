@@ -54,10 +54,9 @@ def tokenizer(folder: Path) -> Any:
 
     if (folder / "tokenizer.json").is_file():
         return Tokenizer.from_file(str(folder / "tokenizer.json"))
-    import transformers
+    from transformers import AutoTokenizer
 
-    loader: Any = transformers.AutoTokenizer
-    return loader.from_pretrained(folder, local_files_only=True, trust_remote_code=False).backend_tokenizer
+    return AutoTokenizer.from_pretrained(folder, local_files_only=True, trust_remote_code=False).backend_tokenizer
 
 
 def _object(path: Path) -> dict[str, Any]:
