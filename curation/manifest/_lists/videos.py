@@ -134,7 +134,7 @@ def _size_of(path: Path) -> tuple[float, float] | None:
     return _apart(shown_size, path)
 
 
-def _apart(read: Callable[[str], _T], path: Path) -> _T | None:
+def _apart(read: Callable[[str], _T | None], path: Path) -> _T | None:
     """None if the file crashes the demuxer or hangs. Curation will meet that again, and record it."""
     (found,) = _pool(read, os.getpid()).map([str(path.absolute())], 1, _DEADLINE_S)
     return cast("_T | None", found)
