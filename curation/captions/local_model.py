@@ -68,6 +68,8 @@ def of_local_model(model: str, prompt: str, max_tokens: int = MOST_TOKENS) -> Ca
 def _untiled(processor: Any) -> dict[str, Any]:
     """Arguments of ``apply_chat_template`` that keep a frame whole. SmolVLM would enlarge it and make 13 pictures of it."""
     off = {name: False for name in _TILING if hasattr(processor.image_processor, name)}
+    for name in off:  # Idefics' processor in transformers 4 ignores the argument, and InternVL's the attribute
+        setattr(processor.image_processor, name, False)
     # Older versions of transformers take them as keywords.
     apart = "processor_kwargs" in inspect.signature(processor.apply_chat_template).parameters
     return {"processor_kwargs": off} if apart else off

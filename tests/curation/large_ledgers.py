@@ -105,7 +105,7 @@ def with_stretches(ledger: pa.Table, each: int, seed: int = 0) -> pa.Table:
     flat = pa.StructArray.from_arrays(columns, fields=list(kind.type.value_type))
     lists = pa.ListArray.from_arrays(
         np.arange(rows + 1, dtype=np.int32) * each, flat, mask=pa.array(outcomes == "failed")
-    )
+    ).take(np.arange(rows))  # older versions of Parquet's writer refuse a null that covers items
     return ledger.set_column(SCHEMA.get_field_index("stretches"), kind, lists)
 
 

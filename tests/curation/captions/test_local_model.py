@@ -47,7 +47,8 @@ def save_model(folder):
     tokenizer = Tokenizer(models.WordLevel({word: i for i, word in enumerate(WORDS)}, SPECIAL["unk_token"]))
     tokenizer.pre_tokenizer = pre_tokenizers.WhitespaceSplit()
     tokenizer.add_special_tokens(["<image>", "</think>"])
-    tokens = PreTrainedTokenizerFast(tokenizer_object=tokenizer, **SPECIAL)
+    inputs = ["input_ids", "attention_mask"]  # as real models state them; transformers 4 would add token_type_ids
+    tokens = PreTrainedTokenizerFast(tokenizer_object=tokenizer, model_input_names=inputs, **SPECIAL)
     pictures = CLIPImageProcessor(size={"shortest_edge": 28}, crop_size={"height": 28, "width": 28})
     LlavaProcessor(
         pictures, tokens, patch_size=14, vision_feature_select_strategy="default", num_additional_image_tokens=1,
