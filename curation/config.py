@@ -14,6 +14,7 @@ from faceloom.curation._features.face_tokens import FaceConfig
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._framing.crop import CropConfig
 from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation._people import PeopleConfig
 from faceloom.curation._select.window import WindowConfig
 from faceloom.curation._vision.bystanders import BystanderConfig
 from faceloom.curation._vision.character import CharacterConfig
@@ -132,6 +133,7 @@ class CurationConfig(Section):
     identity_check: IdentityCheckConfig = IdentityCheckConfig()
     quality: QualityConfig = QualityConfig()
     copies: CopiesConfig = Field(CopiesConfig(), exclude_if=lambda copies: copies == CopiesConfig())
+    people: PeopleConfig = Field(PeopleConfig(), exclude_if=lambda people: people == PeopleConfig())
     window: WindowConfig = WindowConfig()
     motion: MotionConfig = MotionConfig()
     landmarks: LandmarksConfig = LandmarksConfig()

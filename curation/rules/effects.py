@@ -236,6 +236,7 @@ EFFECTS: tuple[Effect, ...] = (
     ),
     Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
     Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
+    Effect(("people",), "sample", "decides whether and how faces are sorted into people"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(
         ("window.tile", "character.each"), "measurement", "decides who and what is judged", _measured_from("census")
