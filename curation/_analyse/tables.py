@@ -186,7 +186,7 @@ def _decode_overlays(row: Row) -> Overlays:
 
 
 OVERLAYS: Table[Overlays] = Table(
-    "overlays", 2, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
+    "overlays", 3, dict.fromkeys(Overlays._fields, _DOUBLES), _encode_overlays, _decode_overlays
 )
 EMBLEMS = replace(OVERLAYS, name="emblems", revision=1)
 

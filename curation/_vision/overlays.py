@@ -39,6 +39,7 @@ _PERSON = np.array([-1.2, -0.6, 1.2, 1000.0])  # where clothes are, beyond a fac
 _HANDS = np.array([-2.5, 0.8, 2.5, 1000.0])  # and where hands are
 _STILL_LEVELS = 1.0  # the change of half of all cells, if the camera stands still
 _SHOWN_S = 8.0  # how long a picture that pops up usually stays, at most
+_SETTLED = 0.5  # overlap of a line with its place one look later
 _CENTRED = 0.02  # of the frame's width
 _CORNER = (0.28, 0.35)  # from the middle of the frame, as shares of its width and height
 _MARGIN, _EMBLEM = 0.3, 2.5  # in heights of a line: for its outline and shadow, and for a picture beside it
@@ -78,6 +79,13 @@ def overlays_of(
     events = _Events(changes, looks_s, faces)
     spans = {line: events.span(line) for line in lines}
     flying = {line for line in lines if events.flies(line)}
+    # A title that was still slowing down in one look is a new line in the next.
+    flying |= {
+        line
+        for other in flying
+        for line in lines
+        if line.first == other.last + 1 and line.box.iou(other.box) >= _SETTLED
+    }
     changing = {line for line in lines if spans[line][2] or _is_subtitle(line, changes.size)}
     landed = [line for line in flying if line.certain and (_is_pinned(line) or line.ground != line.box)]
     changing |= {line for line in flying if any(_is_with(line, other) for other in landed)}

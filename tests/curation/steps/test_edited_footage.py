@@ -3,6 +3,7 @@
 import cv2
 import numpy as np
 import pytest
+from PIL import Image, ImageDraw, ImageFont
 
 from faceloom import config
 from faceloom.curation._analyse.store import Store, results_in
@@ -80,11 +81,12 @@ def rules(selection):
 
 
 def write(frame, text, x, y, scale=0.8):
-    """White letters with a black outline. Returns their box."""
-    for colour, thickness in (((0, 0, 0), 5), ((255, 255, 255), 2)):
-        cv2.putText(frame, text, (x, y), cv2.FONT_HERSHEY_SIMPLEX, scale, colour, thickness, cv2.LINE_AA)
-    (width, height), _ = cv2.getTextSize(text, cv2.FONT_HERSHEY_SIMPLEX, scale, 2)
-    return Box(x, y - height, x + width, y)
+    """Bold white letters in Pillow's own font, because OpenCV 4 and 5 have different ones. Returns their box."""
+    picture, style = Image.fromarray(frame), {"font": ImageFont.load_default(round(28 * scale)), "anchor": "ls"}
+    draw = ImageDraw.Draw(picture)
+    draw.text((x, y), text, "white", stroke_width=0.5, **style)
+    frame[:] = picture
+    return Box(*draw.textbbox((x, y), text, **style))
 
 
 def test_clean_footage_is_filled_with_windows_of_one_shape(select, talk):
@@ -180,9 +182,10 @@ def test_a_picture_that_pops_up_stays_outside(select, talk):
 def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk):
     frames = talk.copy()
     for at, frame in enumerate(frames):
-        write(frame, "UNIVERSITY", 255 + round(6 * np.sin(at / 9)), 262 + round(4 * np.cos(at / 7)), 0.7)
-        write(frame, "EXIT", 385, 120, 0.7)
-    assert [bool(each.window._signs) for each in select(frames).chosen] == [True] * 3  # for a later export
+        write(frame, "UNIVERSITY", 255 + round(6 * np.sin(at / 9)), 280 + round(4 * np.cos(at / 7)), 0.7)
+        write(frame, "EXIT", 490, 120, 0.9)
+    chosen = select(frames, "identity_check.max_shift_cm=1").chosen  # this enlarged face is near the usual limit
+    assert [bool(each.window._signs) for each in chosen] == [True] * 3  # for a later export
 
 
 def test_blurred_filler_is_no_part_of_the_picture(select, talk):
