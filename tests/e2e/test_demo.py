@@ -40,13 +40,15 @@ class Demo(NamedTuple):
 
     folder: Path
     told: str
+    printed: str
+    """Without stderr, where old versions of libraries warn."""
 
 
 @pytest.fixture(scope="module")
 def ended(tmp_path_factory: pytest.TempPathFactory) -> Demo:
     folder = tmp_path_factory.mktemp("demo") / "demo"
     done = faceloom(*short_demo(folder))
-    return Demo(folder, done.stdout + done.stderr)
+    return Demo(folder, done.stdout + done.stderr, done.stdout)
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +94,7 @@ def test_each_of_the_two_men_has_a_lane_and_samples_that_show_him_alone(demo: Pa
 
 
 def test_the_end_is_short_and_names_every_clip_and_what_to_open(ended: Demo) -> None:
-    lines = ended.told[ended.told.index("\nwoman.mp4 ") + 1 :].splitlines()
+    lines = ended.printed[ended.printed.index("\nwoman.mp4 ") + 1 :].splitlines()
     assert len(lines) <= 20
     assert [line.split()[0] for line in lines[: len(DEMO)]] == [clip.name for clip in DEMO]
     paths = [Path(line.split()[0]) for line in lines if line.startswith("  ")]
