@@ -17,7 +17,7 @@ AUDIO_SUFFIXES = frozenset({
 })
 # fmt: on
 
-_FORMAT = re.compile(r"\.f(\d[\w-]*|(?:hls|dash|http|audio|video)[^/]*)$")
+UNMERGED = re.compile(r"\.f(\d[\w-]*|(?:hls|dash|http|audio|video)[^/]*)$")
 """What yt-dlp puts before the suffix of a part that is still to be merged."""
 # YouTube's numbers for formats without pictures, and how other sites mark theirs.
 _AUDIO_FORMAT = re.compile(
@@ -41,7 +41,7 @@ class _Name:
     def of(cls, path: str) -> "_Name":
         folder, _, name = unicodedata.normalize("NFC", path).rpartition("/")
         stem = base = name.rpartition(".")[0].casefold()
-        format_, role = _FORMAT.search(stem), None
+        format_, role = UNMERGED.search(stem), None
         if format_:
             base = stem[: format_.start()]
         elif roles := [*_ROLE.finditer(stem)]:

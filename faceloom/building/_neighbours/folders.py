@@ -11,6 +11,7 @@ from contextvars import copy_context
 from pathlib import Path
 from typing import TypeVar
 
+from faceloom.curation.manifest._audio_files import UNMERGED
 from faceloom.curation.manifest.adapters.tree import _files, _is_video, _remote_files, absolute, is_companion
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import current, listing, read_bytes
@@ -19,8 +20,6 @@ T = TypeVar("T")
 
 CAPTION, DETAILS = ".txt", ".info.json"
 SUBTITLES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", ".json3")
-_FORMAT = re.compile(r"\.f(?:\d|hls|dash|http)[^.]*$")
-"""What yt-dlp adds to the name of a stream that it has not merged."""
 _ENDING = re.compile(
     rf"(?:\.txt|\.info\.json|(?:\.[a-z]{{2,3}}(?:-[\w-]+)?)?(?:{'|'.join(map(re.escape, SUBTITLES))}))$", re.IGNORECASE
 )
@@ -56,7 +55,7 @@ class Folders:
         if not (named := self._named.get(folder)):
             return []
         stem = _composed(name.rpartition(".")[0])
-        stems = dict.fromkeys((_composed(name), stem, _FORMAT.sub("", stem)))
+        stems = dict.fromkeys((_composed(name), stem, UNMERGED.sub("", stem)))
         exact = [file for each in stems for file in named.get((each, kind), ())]
         return [f"{folder}/{file}" for file in exact or named.get((f"/{stem.casefold()}", kind), [])]
 

@@ -11,6 +11,7 @@ import pyarrow.parquet as pq
 
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
 from faceloom.curation.exports.plan import RECORD
+from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
 from faceloom.host._plural import counted
 from faceloom.shards.dataset import RECORD_NAME
 
@@ -20,9 +21,7 @@ _KINDS = {
     SUBTITLES: "subtitles are not read; words come from the audio, with --measure transcript",
     (CAPTION,): f"{_NO_VIDEO}; rename it if it is a caption",
     (DETAILS,): f"{_NO_VIDEO}; rename it if it is about one",
-    (".wav", ".mp3", ".m4a", ".aac", ".flac", ".opus", ".ogg", ".oga", ".weba", ".mka", ".aif", ".aiff", ".wma"): (
-        "audio that is paired with no video; give it the name of its video, or merge the two"
-    ),
+    tuple(AUDIO_SUFFIXES): "audio that is paired with no video; give it the name of its video, or merge the two",
     (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
     (".zip", ".rar", ".7z", ".tar", ".tgz", ".gz", ".xz"): "archives are not opened; unpack it",
     (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
