@@ -49,7 +49,7 @@ def test_an_example_curates_a_folder(tmp_path: Path) -> None:
     footage.mkdir()
     shutil.copy(fetched.model("demo/carphone_pristine.mp4"), footage / "man.mp4")
     assert output("curate.py", footage, tmp_path / "dataset") == "man.mp4 rejected face_too_small\n"
-    assert output("build.py", footage, tmp_path / "built") == "0 clips, 0 of 4 s\n1 rejected face_too_small\n"
+    assert output("build.py", footage, tmp_path / "built") == "0 clips, 0 of 4 s\n1 rejected too_short\n"
 
 
 def test_no_example_goes_untested() -> None:
