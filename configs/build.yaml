@@ -21,6 +21,8 @@ curate:
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   copies:
     keep: best                   # default all; exports and training leave out proxies and re-uploads
+  people:
+    find: true                   # default false; faces get embeddings, which are biometric data, and are sorted into people
   motion:
     own: true                    # default false; what the camera does, or the noise of a small face, is no motion
   window:

@@ -3,6 +3,7 @@
 from faceloom.curation._audio.finding import VOICE_KEY
 from faceloom.curation._audio.speech import SPEECH_FILE
 from faceloom.curation._features.face_tokens import fetch_encoder
+from faceloom.curation._networks.dlib_resnet import DLIB_FILE
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE
 from faceloom.curation.config import CurationConfig, built_in, own_measures
@@ -27,6 +28,7 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
         **census_weights(config),
         **_silhouette_weights(config),
         **_overlay_weights(config),
+        **({DLIB_FILE: "people.find"} if _embeds(config) and config.people.model == "dlib" else {}),
         **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{name: f"measures.{own.declaration.name}" for own in own_measures(config) for name in own.models},
@@ -49,6 +51,11 @@ def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
 
 def _overlay_weights(config: CurationConfig) -> dict[str, str]:
     return {TEXT_FILES[0]: "overlays.find"} if config.overlays.find else {}
+
+
+def _embeds(config: CurationConfig) -> bool:
+    """Embeddings are computed only where they are stored."""
+    return config.people.find and config.run.store_analysis
 
 
 def flow_weights(config: CurationConfig) -> dict[str, str]:

@@ -29,6 +29,8 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
         yield f"{plan.manifest.path}: not used: {', '.join(unused)}; put anything worth keeping in labels"
     if note := stand_in_note(plan.config):
         yield note
+    if plan.config.people.find and not plan.config.run.store_analysis:
+        yield "people.find has no effect, because embeddings are kept in the analysis; add --set run.store_analysis=true"
 
 
 def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -> str:

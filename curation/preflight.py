@@ -166,6 +166,10 @@ def _prepare(
         config = as_begun(config, before.config)
     config = with_measures(config)
     _refuse_clashes(config)
+    if config.people.find and not config._every_second:
+        raise UserError(
+            "people.find needs the lanes of each shot; add --set character.each=true, or --set people.find=false"
+        )
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     missing = to_fetch(weights(config))

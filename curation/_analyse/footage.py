@@ -9,12 +9,13 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._analyse.census import census_times
+from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneViews, embed_lanes
 from faceloom.curation._analyse.looks import Borders, Looks, look_at
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
-from faceloom.curation._analyse.store import Store, T, Table, digest
-from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBLEMS, OVERLAYS, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.store import NotAnalysed, Store, T, Table, digest
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBEDDINGS, EMBLEMS, OVERLAYS, PANELS, SHOTS, TRACKS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import Sightings, _reader_for, sight
 from faceloom.curation._clock import StepClock
@@ -27,7 +28,7 @@ from faceloom.curation._vision.lettering import follow_lettering
 from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
-from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder
 from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
@@ -134,6 +135,34 @@ class Footage:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
         return self.store.get(CENSUS, inputs, look, usable), borders
+
+    @property
+    def embeds(self) -> bool:
+        """Whether lanes get embeddings."""
+        return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
+
+    def embeddings(self, lanes: Sequence[LaneViews]) -> list[LaneEmbedding | None]:
+        """Those of the ``lanes`` of a shot. None for one that is not stored, without footage: selecting does not need it."""
+        model, pts_s = self._config.people.model, self.part.probed.pts_s
+
+        @cache
+        def embedded() -> list[LaneEmbedding]:
+            assert self._tools is not None
+            assert self._tools._embedder is not None
+            times_s = sorted({view.time_s for lane in lanes for view in lane.views})
+            frames = zip(times_s, self.reader.frames(np.searchsorted(pts_s, times_s)), strict=True)
+            return embed_lanes(lanes, frames, self._tools._embedder, float(pts_s[0]))
+
+        def one(at: int) -> LaneEmbedding | None:
+            lane = lanes[at]
+            views = [(view.time_s, view.face.points) for view in lane.views]
+            inputs = [lane.lane, lane.t0_s, lane.t1_s, lane.face, views, self._size, model, Embedder.sha256_of(model)]
+            try:
+                return self.store.get(EMBEDDINGS, inputs, lambda: embedded()[at])
+            except NotAnalysed:
+                return None
+
+        return [one(at) for at in range(len(lanes))]
 
     def overlays(self, sampling: Sampling, looks: Looks) -> Overlays | None:
         """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for."""

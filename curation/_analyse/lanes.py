@@ -3,13 +3,14 @@
 Steps go from cheap to expensive. Where a rule is broken already, the later steps are left out.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation._analyse.census import Census, census_statistics, clear_of_others, whole_census
+from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneViews, good_views, in_shares
 from faceloom.curation._analyse.followed import FollowedClip, split_at_edits, track_statistics
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.looks import Looks
@@ -20,7 +21,6 @@ from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.store import NotAnalysed
 from faceloom.curation._analyse.track import track_of
 from faceloom.curation._clock import StepClock
-from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation.config import CurationConfig
@@ -57,6 +57,7 @@ class Lane:
     panel: Region | None = None
     census: Census | None = None
     followed: FollowedClip | None = None
+    embedding: LaneEmbedding | None = None
 
     def time_s(self, frame: int) -> float:
         """When a frame of the lane begins, counted from the source's first."""
@@ -163,13 +164,17 @@ class Analyst:
             "people": max(count["people"], 1.0),
             "bars_share": 1 - looks.content[2] * looks.content[3] / (looks.size[0] * looks.size[1]),
         }
-        lanes, nobody = [], np.ones(shot[1] - shot[0], bool)
+        present, nobody = [], np.ones(shot[1] - shot[0], bool)
         for number, person in enumerate(people):
             start, stop = _presence(person.census, sampling)
             if start < stop:
                 nobody[start:stop] = False
-                lane = replace(self._lane((shot[0] + start, shot[0] + stop), known), number=number)
-                lanes.append(self._followed(lane, person, looks, of_shot))
+                lane = self._lane((shot[0] + start, shot[0] + stop), known)
+                present.append((replace(lane, number=number, face=in_shares(person.face, looks.size)), person))
+        lanes = [
+            self._followed(lane, person, looks, of_shot, embedding)
+            for (lane, person), embedding in zip(present, self._embeddings(present), strict=True)
+        ]
         others = []
         if any(lane.ended is None for lane in lanes):
             lanes = self._with_overlays(lanes, sampling, looks)
@@ -179,15 +184,30 @@ class Analyst:
         lanes += [self._lane((shot[0] + start, shot[0] + stop), known, *empty) for start, stop in runs_of(nobody)]
         return ShotAnalysis(lanes, others)
 
-    def _followed(self, lane: Lane, person: Person, looks: Looks, of_shot: Mapping[str, float]) -> Lane:
+    def _embeddings(self, present: Sequence[tuple[Lane, Person]]) -> Sequence[LaneEmbedding | None]:
+        """Those of all lanes of a shot, also of those that a rule is going to end: a takedown must find them."""
+        if not self.footage.embeds:
+            return [None] * len(present)
+        with self.clock.step("embeddings"):
+            lanes = []
+            for lane, person in present:
+                assert lane.number is not None
+                assert lane.face is not None
+                span = lane.time_s(0), lane.time_s(len(lane.sampling.indices))
+                lanes.append(LaneViews(lane.number, *span, lane.face, good_views(person.census, self.canonical)))
+            return self.footage.embeddings(lanes)
+
+    def _followed(
+        self, lane: Lane, person: Person, looks: Looks, of_shot: Mapping[str, float], embedding: LaneEmbedding | None
+    ) -> Lane:
         """``lane`` with the landmarks of ``person``, unless the census already breaks a rule."""
         config, sampling, census = self.config, lane.sampling, person.census
         clear = clear_of_others(census, sampling.times_s, config)
         statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config), **of_shot}
         statistics |= _best_sizes(census, config)
         panel = None if census.content == looks.content else census.content
-        face = tuple((corners([person.face])[0] / np.tile(looks.size, 2)).clip(0, 1).round(3).tolist())
-        lane = replace(lane, statistics=statistics, face=face, is_person=not person.aside, panel=panel, census=census)
+        lane = replace(lane, statistics=statistics, is_person=not person.aside, panel=panel, census=census)
+        lane = replace(lane, embedding=embedding)
         own = {f"{person.aside}_in_crop": 1.0} if person.aside else {}
         if broken := first_failure(statistics | own, config):
             return replace(lane, ended=broken, cause=own)

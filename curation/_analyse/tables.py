@@ -5,6 +5,7 @@ from dataclasses import astuple, replace
 import numpy as np
 import pyarrow as pa
 
+from faceloom.curation._analyse.embeddings import LaneEmbedding
 from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
@@ -18,6 +19,7 @@ from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
 from faceloom.landmarks.landmarker import Box, Face, Region, _Sighting
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 
 _FLAGS, _BYTES, _INTS = pa.list_(pa.bool_()), pa.list_(pa.uint8()), pa.list_(pa.int64())
 _FLOATS, _DOUBLES = pa.list_(pa.float32()), pa.list_(pa.float64())
@@ -170,6 +172,14 @@ PANELS: Table[tuple[Region, float]] = Table(
     {"panel": _INTS, "inset": pa.float64()},
     lambda found: {"panel": np.array(found[0]), "inset": found[1]},
     lambda row: (tuple(row["panel"].tolist()), row["inset"]),
+)
+
+EMBEDDINGS: Table[LaneEmbedding] = Table(
+    EMBEDDINGS_TABLE,
+    1,
+    EMBEDDING_COLUMNS,
+    vars,
+    lambda row: LaneEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
 )
 
 

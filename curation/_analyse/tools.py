@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from faceloom.curation._networks.text_networks import LineFinder, TextFinder
 from faceloom.curation._vision.faces import FaceFinder
-from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Recogniser
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, built_in, own_measures
 from faceloom.curation.measure._loading.own import Ready, worker_device
 from faceloom.curation.measure.sound import SoundTools
-from faceloom.curation.model_files import _overlay_weights
+from faceloom.curation.model_files import _embeds, _overlay_weights
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.weights.models import model_path, user_path
@@ -35,6 +35,7 @@ class FaceTools:
     own: tuple[Ready, ...] = ()
     _silhouettes: SilhouetteFinder | None = None
     _lettering: LineFinder | None = None
+    _embedder: Embedder | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
@@ -54,6 +55,8 @@ class FaceTools:
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
         for name, key in _overlay_weights(config).items():
             loaded["_lettering"] = LineFinder(model_path(name, key), key)
+        if _embeds(config):
+            loaded["_embedder"] = Embedder(config.people.model)
         return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)
 
     def measures(self, config: CurationConfig) -> list[Ready]:

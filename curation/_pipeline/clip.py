@@ -8,7 +8,7 @@ from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.lanes import Analyst, Lane
 from faceloom.curation._analyse.parts import Part, parts_of
 from faceloom.curation._analyse.store import Store
-from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation._analyse.tables import EMBEDDINGS, PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft, cut_draft, sample_frames, video_inputs
@@ -100,9 +100,9 @@ class ClipPipeline:
         return last.whole if last is not None and last.part.probed is probed else FrameReader(probed)
 
     def analysis(self) -> Tables:
-        """What is to be stored. Nothing, if frames had transparent parts: only decoding them all again would tell that."""
+        """What is to be stored. Only the embeddings, if frames had transparent parts: that shows only in decoding them."""
         transparent = self._was_transparent or (self._footage is not None and self._footage.ever_transparent)
-        return {} if transparent else self._store.tables()
+        return {name: rows for name, rows in self._store.tables().items() if name == EMBEDDINGS.name or not transparent}
 
     def _read_ahead(self, chosen: Chosen) -> None:
         """With a stored analysis, no frames are in memory. Those of the next windows are decoded with those of ``chosen``."""

@@ -1,4 +1,4 @@
-"""Whose face it is, by a recognition network that the user supplies. It shows whether a face stays the same person's."""
+"""Whose face it is, by a recognition network: dlib's, or one that the user supplies."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -7,10 +7,15 @@ import cv2
 import numpy as np
 
 from faceloom.curation._features.face_tokens import five_points
+from faceloom.curation._networks.dlib_resnet import DLIB_FILE, DlibResnet
+from faceloom.curation._vision.face_chip import face_chip
 from faceloom.landmarks.landmarker import Face
+from faceloom.weights.models import file_sha256, locate_user_file, sha256_of, user_path
+from faceloom.weights.node_models import bring_to_node
 from faceloom.weights.onnx import read_network
 
 MODEL_KEY = "identity_check.model"
+PEOPLE_KEY = "people.model"
 
 SIDE = 112
 # Eyes, nose and mouth corners in a crop of 112 px: the template of both ArcFace (InsightFace) and SFace (OpenCV).
@@ -66,6 +71,52 @@ class Recogniser:
         self._net.setInput(cv2.dnn.blobFromImage(aligned, self._network.scale, mean=(mean, mean, mean)), self._input)
         embedding = np.asarray(self._net.forward(), np.float32).ravel()
         return embedding / np.linalg.norm(embedding)
+
+
+class Embedder:
+    """The network ``name`` of ``people.model``, on the CPU. People are compared by the Euclidean distance of embeddings.
+
+    dlib's is fetched if this machine lacks it. Raises :class:`UserError` if the file cannot be had or read.
+    """
+
+    def __init__(self, name: str = "dlib") -> None:
+        self.name = name
+        self._network: DlibResnet | Recogniser
+        if name in NETWORKS:
+            self._network = Recogniser(name, user_path(NETWORKS[name].file, PEOPLE_KEY), PEOPLE_KEY)
+        else:
+            self._network = DlibResnet(bring_to_node({DLIB_FILE: PEOPLE_KEY})[DLIB_FILE])
+
+    @staticmethod
+    def sha256_of(name: str) -> str | None:
+        """Of the file of a network; None if the user has not supplied it."""
+        if name not in NETWORKS:
+            return sha256_of(DLIB_FILE)
+        path = locate_user_file(NETWORKS[name].file)
+        return None if path is None else file_sha256(path)
+
+    @property
+    def stranger_distance(self) -> float:
+        """Two single pictures that are further apart show two people.
+
+        dlib's network was trained for its limit. That of the others is OpenCV's for SFace, a cosine of 0.363.
+        """
+        return 1.128 if isinstance(self._network, Recogniser) else 0.6
+
+    def embed(self, picture: np.ndarray, face: Face) -> np.ndarray:
+        """The embedding of ``face``, as ``FaceFinder.census`` finds it in ``picture`` (uint8 RGB ``[H, W, 3]``).
+
+        Float32 ``[D]``; NaN if the face cannot be aligned.
+        """
+        if isinstance(self._network, Recogniser):
+            return self._network.embed(picture, face)
+        chip = face_chip(picture, face.points[:, :2] * picture.shape[1::-1])
+        return np.full(128, np.nan, np.float32) if chip is None else self._network(chip)
+
+    def mean(self, embeddings: np.ndarray) -> np.ndarray:
+        """One embedding for those of several pictures, ``[N, D]``. It has the length 1 if they have."""
+        mean = np.asarray(embeddings.mean(axis=0), np.float32)
+        return mean / np.linalg.norm(mean) if isinstance(self._network, Recogniser) else mean
 
 
 def align(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
