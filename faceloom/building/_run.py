@@ -21,6 +21,7 @@ from faceloom.building._display import choice_lines, next_command, yield_lines
 from faceloom.building._footage import is_given_manifest, list_footage
 from faceloom.building._hardware import Hardware, memory_note
 from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._people import sort_people
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._reuse import EarlierBuild
@@ -139,6 +140,7 @@ class Build:
                 self._transcripts.add(self._config, self._console, request.address)
             self._neighbours.apply(request.dataset)
             of_files = list(self._neighbours.lines())
+            people = sort_people(request.dataset, self._earlier.dataset if self._earlier else None, self._console)
             from faceloom.building._advice import advice_lines
             from faceloom.curation.audit.page.page import write_page
 
@@ -150,7 +152,7 @@ class Build:
             exported, of_export = (
                 (None, self._export_notes()) if request.target is None else self._export(request.target)
             )
-            of_export = [*copies, *of_export]
+            of_export = [*people, *copies, *of_export]
             result = result_of(request, exported)
             with self._console.status("trying other settings"):
                 advice = [] if self._console.quiet else list(advice_lines(request, self._config, result))

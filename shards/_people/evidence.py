@@ -1,0 +1,67 @@
+"""What tells people apart besides their faces: names, being seen at once, and how well a face is seen."""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.shards._people.grouping import Links
+from faceloom.shards._people.index import Ints
+from faceloom.shards._people.lanes import Lanes
+
+_LEAST_FRAMES, _LEAST_PX, _MOST_TURN_DEG = 2, 48, 50
+_AT_ONCE_S = 1.0
+"""A lane reaches a little beyond its face. So the two lanes of somebody who has moved may overlap for less than this."""
+_DOUBLE = 0.7
+"""Faces that are seen at once and within this share of the limit are more likely a person and their picture on a screen."""
+_CHUNK = 65_536
+
+
+def evidence(lanes: Lanes, limit: float) -> tuple[NDArray[np.bool_], Links]:
+    """Which ``lanes`` are good enough to decide who is one person, and what is known of them."""
+    rows = lanes.rows
+    frames, height, turn, aside = (rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside"))
+    good = (frames >= _LEAST_FRAMES) & (height >= _LEAST_PX) & (np.abs(turn) <= _MOST_TURN_DEG) & ~aside
+    apart = seen_at_once(rows)
+    apart = apart[~aside[apart].any(axis=1)]
+    # A double stays another person. But as a good lane, it would draw half of the person's lanes to its side.
+    for start in range(0, len(apart), _CHUNK):
+        a, b = apart[start : start + _CHUNK].T
+        distance = np.linalg.norm(lanes.embeddings[a].astype(np.float32) - lanes.embeddings[b], axis=1)
+        good[np.where(height[a] < height[b], a, b)[distance <= _DOUBLE * limit]] = False
+    names = codes(names_of(rows))
+    named = np.flatnonzero(names >= 0)
+    first = named[np.unique(names[named], return_index=True)[1]]
+    corpus = np.full(len(rows), -1)
+    corpus[named] = codes(rows["dataset"].take(named))
+    return good, Links(np.column_stack([first[names[named]], named]), apart, corpus)
+
+
+def names_of(rows: pa.Table) -> pa.ChunkedArray:
+    """The name that the user's list gives each lane, as in ``person_name``; mostly null."""
+    return pc.binary_join_element_wise(rows["dataset"], rows["person_id"], "/")
+
+
+def codes(values: pa.ChunkedArray) -> Ints:
+    """The same number for equal ``values``, from 0 in the order of their first appearance; -1 for null."""
+    return np.asarray(pc.index_in(values, values.drop_null().unique()).fill_null(-1), np.int64)
+
+
+def seen_at_once(rows: pa.Table) -> Ints:
+    """The pairs of lanes, ``[P, 2]``, that a source shows at the same time in different places."""
+    placed = np.flatnonzero(pc.is_valid(rows["face"]))
+    rows = rows.select(["dataset", "source_key", "t0_s", "t1_s", "face"]).take(placed)
+    source = codes(pc.binary_join_element_wise(rows["dataset"], rows["source_key"], "\0"))
+    t0_s, t1_s = rows["t0_s"].to_numpy(), rows["t1_s"].to_numpy()
+    boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
+    centres, halves = boxes.mean(axis=1), (boxes[:, 1] - boxes[:, 0]) / 2
+    order = np.lexsort((t0_s, source))
+    pairs, at, step = [np.zeros((0, 2), np.int64)], np.arange(len(order)), 1
+    while len(at := at[at + step < len(order)]):
+        a, b = order[at], order[at + step]
+        going_on = (source[a] == source[b]) & (t0_s[b] + _AT_ONCE_S <= t1_s[a])
+        # Clips of a list may overlap, and then have the same face twice.
+        elsewhere = (np.abs(centres[a] - centres[b]) > np.minimum(halves[a], halves[b])).any(axis=1)
+        pairs.append(np.column_stack([a, b])[going_on & elsewhere & (t0_s[b] + _AT_ONCE_S <= t1_s[b])])
+        at, step = at[going_on], step + 1
+    return placed[np.concatenate(pairs)]

@@ -1,0 +1,56 @@
+"""The index: a tree of k-means cells, so that a point is compared only with those of its cell.
+
+Two near points share a cell in only some of the trees. So the search is repeated with other seeds.
+"""
+
+from collections.abc import Iterator
+
+import numpy as np
+from numpy.typing import NDArray
+
+Ints = NDArray[np.int64]
+Floats = NDArray[np.float32]
+
+CELL = 1024
+"""The most points in a cell. Up to this number, a search is exact."""
+_BRANCHES = 64
+_SAMPLE = 16
+"""Points per branch, from which the centres are computed."""
+_STEPS = 3
+_CHUNK = 8192
+
+
+def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
+    """The rows ``among`` of ``points``, in cells of near ones. The rows of a cell may change once it is yielded."""
+    random, waiting = np.random.default_rng(seed), [among]
+    while waiting:
+        rows = waiting.pop()
+        if len(rows) <= CELL:
+            yield rows
+            continue
+        centres = _centres(points, rows, random)
+        branch = np.concatenate(
+            [_nearest(points[rows[at : at + _CHUNK]], centres) for at in range(0, len(rows), _CHUNK)]
+        )
+        sizes = np.bincount(branch)
+        if sizes.max() > 0.9 * len(rows):  # equal points cannot be told apart
+            waiting += np.array_split(random.permutation(rows), 2)
+        else:
+            waiting += filter(len, np.split(rows[np.argsort(branch, kind="stable")], sizes.cumsum()[:-1]))
+
+
+def _centres(points: Floats, rows: Ints, random: np.random.Generator) -> Floats:
+    count = min(_BRANCHES, 2 * len(rows) // CELL + 1)
+    sample = points[random.choice(rows, count * _SAMPLE, replace=False)]
+    centres = sample[:count]
+    for _ in range(_STEPS):
+        members = (_nearest(sample, centres) == np.arange(count)[:, None]).astype(np.float32)
+        sizes = members.sum(axis=1, keepdims=True)
+        centres = np.where(sizes > 0, members @ sample / sizes.clip(1), centres)
+    return centres
+
+
+def _nearest(points: Floats, centres: Floats) -> NDArray[np.uint8]:
+    scores = points @ centres.T
+    scores -= np.square(centres).sum(axis=1) / 2
+    return np.asarray(scores.argmax(axis=1), np.uint8)

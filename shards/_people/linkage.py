@@ -1,0 +1,59 @@
+"""Average linkage in steps: the limit rises, and at each step the groups within it unite, cell by cell of the index.
+
+Every step builds the index anew, over the groups' means. So a thousand lanes that are nearly the same soon are one point, and
+do not hide the next video of their person.
+"""
+
+import itertools
+
+import numpy as np
+import scipy
+from numpy.typing import NDArray
+
+from faceloom.shards._people.groups import Groups
+from faceloom.shards._people.index import CELL, Ints, cells
+
+_STEPS = (0.5, 0.6, 0.7, 0.75, 0.8, 0.84, 0.88, 0.91, 0.94, 0.96, 0.98)
+"""Shares of the limit. Near groups must have met before far ones may unite."""
+_LAST_TREES = 8
+"""The number of trees with the whole limit."""
+
+
+def link(groups: Groups, among: Ints, limit: float) -> Ints:
+    """Unite those of the groups ``among`` that are at most ``limit`` apart. Returns the groups that remain."""
+    for seed, share in enumerate(itertools.chain(_STEPS, [1.0] * _LAST_TREES)):
+        apart, exact = groups.apart(), len(among) <= CELL
+        for cell in cells(groups.means, among, seed):
+            _link_cell(groups, cell, apart, (share * limit) ** 2)
+        among = groups.remaining(among)
+        if exact and share == 1:
+            break
+    return among
+
+
+def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: float) -> None:
+    """``most`` is the largest squared distance."""
+    if len(cell) < 2:
+        return
+    squares = groups.squares(cell, cell)
+    np.fill_diagonal(squares, np.inf)
+    # A union is no nearer to anything than its nearer part. So what has no neighbour now will get none.
+    near = np.flatnonzero(squares.min(axis=1) <= most)
+    cell = cell[near]
+    if len(cell) < 2:
+        return
+    barred: NDArray[np.int64] = np.array(apart[cell][:, cell].nonzero())
+    while len(cell) > 1:
+        squares = groups.squares(cell, cell).clip(0)
+        squares[*barred] = 2 * most
+        squares[groups.exclude(cell[:, None], cell)] = 2 * most
+        # Complete linkage needs no sizes, and never unites what average linkage or a barred pair forbids.
+        tree = scipy.cluster.hierarchy.linkage(scipy.spatial.distance.squareform(squares, checks=False), "complete")
+        if not len(joins := tree[tree[:, 2] <= most, :2].astype(int)):
+            return
+        labels = np.arange(len(cell) + len(joins))
+        labels[joins] = labels[len(cell) :, None].copy()
+        while (labels[labels] != labels).any():
+            labels = labels[labels]
+        cell, now = np.unique(groups.merge(cell, labels[: len(cell)]), return_inverse=True)
+        barred = now[barred]
