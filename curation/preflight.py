@@ -23,7 +23,7 @@ from faceloom.curation._lengths import merged, stored_lengths
 from faceloom.curation._pieces import Pieces, block_sizes, cut, piece_s
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
-from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS
+from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
 from faceloom.curation._worker_memory import worker_gib
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.config import (
@@ -166,10 +166,7 @@ def _prepare(
         config = as_begun(config, before.config)
     config = with_measures(config)
     _refuse_clashes(config)
-    if config.people.find and not config._every_second:
-        raise UserError(
-            "people.find needs the lanes of each shot; add --set character.each=true, or --set people.find=false"
-        )
+    _check_people(config)
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     missing = to_fetch(weights(config))
@@ -426,6 +423,7 @@ def _fingerprints(config: CurationConfig) -> dict[str, str]:
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
     detector += map(sha256_of, _overlay_weights(config))
     detector += [sha256_of("silero_vad")] if config.voice.find else []
+    detector += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
     measures = {measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by}
     network = NETWORKS.get(config.identity_check.model)
     recogniser = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
@@ -476,6 +474,17 @@ def _declared(config: CurationConfig) -> dict[str, Any]:
     """What the record says about the added measures; nothing if there are none."""
     declared = {each.name: each.model_dump(mode="json") for each in declarations(config)}
     return {DECLARATIONS: declared} if declared else {}
+
+
+def _check_people(config: CurationConfig) -> None:
+    if not config.people.find:
+        return
+    if not config._every_second:
+        raise UserError(
+            "people.find needs the lanes of each shot; add --set character.each=true, or --set people.find=false"
+        )
+    if network := NETWORKS.get(config.people.model):
+        user_path(network.file, PEOPLE_KEY)
 
 
 def _refuse_clashes(config: CurationConfig) -> None:

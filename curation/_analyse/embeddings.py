@@ -13,6 +13,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
+"""More tell people apart no better, nor does choosing the sharpest."""
 _FULL_PX = 100.0  # the network sees no more of a larger face
 
 
@@ -123,4 +124,6 @@ def _sorted_out(embeddings: np.ndarray, limit: float) -> tuple[np.ndarray, np.nd
     usual = int(np.nan_to_num(apart, nan=2 * limit).sum(axis=1).argmin())
     own = apart[usual] <= limit
     own[usual] = True
-    return own, apart[usual] > limit
+    far = apart[usual] > limit
+    # One odd frame is more often a hand or a blur.
+    return own, far & ((apart[:, far] <= limit).sum(axis=1) > 1)

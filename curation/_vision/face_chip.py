@@ -13,6 +13,7 @@ _IN_FACE = np.array(
 )
 _TEMPLATE = (_IN_FACE + 0.25 + 0.25j) / 1.5 * CHIP_SIDE
 _CORNERS = np.array([-1 - 1j, 1 - 1j, -1 + 1j, 1 + 1j]) / 2
+_PIXELS = np.arange(CHIP_SIDE) + 1j * np.arange(CHIP_SIDE)[:, None]
 _LEAST_PX = 8
 
 
@@ -44,4 +45,8 @@ def face_chip(picture: np.ndarray, points_px: np.ndarray) -> np.ndarray | None:
     step, first = turn * reach / (CHIP_SIDE - 1), centre + turn * reach * _CORNERS[0]
     to_part = np.array([[step.real, -step.imag, first.real], [step.imag, step.real, first.imag]])
     flags = cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP
-    return np.asarray(cv2.warpAffine(part, to_part, (CHIP_SIDE, CHIP_SIDE), flags=flags), np.uint8)
+    chip = np.asarray(cv2.warpAffine(part, to_part, (CHIP_SIDE, CHIP_SIDE), flags=flags), np.uint8)
+    at = first + step * _PIXELS
+    # OpenCV blends the edge of the picture with black. dlib leaves out what is not between four pixels.
+    chip[(at.real < 0) | (at.imag < 0) | (at.real >= part.shape[1] - 1) | (at.imag >= part.shape[0] - 1)] = 0
+    return chip

@@ -80,12 +80,11 @@ class Recipe:
         tree = _packaged_settings(NAME, CurationConfig.part)
         del tree["flow"]  # depends on the hardware
         sound = tree.pop("sound")
-        asked = self._loaded(tree)
-        if not (asked.run.store_analysis and asked._every_second):
+        given = self._loaded(tree, {"sound": {"measure": True}})
+        if not (given.run.store_analysis and given._every_second):
             del tree["people"]  # embeddings belong to lanes, and are kept in the analysis
         if self.target is not None:
             return self._for_trainer(self.target, tree, sound)
-        given = self._loaded(tree, {"sound": {"measure": True}})
         if not given.character.each:
             del tree["measures"]  # with one person in the picture, nothing here needs to know who speaks
         elif given.sound.measure:

@@ -58,7 +58,7 @@ EMBEDDING_COLUMNS = {
 }
 """Of that table of the analysis, which has a row for each lane. ``embedding`` is the mean over some ``frames``, and people
 are compared by its Euclidean distance. Height and turn are their medians. The best of them is shown at ``best_s``, counted
-like ``t0_s``, with the face in ``best_box``: x0, y0, x1, y1 as shares of the frame. ``stranger`` is null, unless some
+like ``t0_s``, with the face in ``best_box``: x0, y0, x1, y1 as shares of the frame. ``stranger`` is null, unless several
 frames seem to show somebody else, as after a missed cut. It is their mean: the lane may show that person, too."""
 
 

@@ -14,7 +14,7 @@ SIGLIP, WHISPER, TURBO = (
     models.hub_models()[name].hub_id for name in ("siglip-so400m", "whisper-small", "whisper-turbo")
 )
 OF_CURATE = {"face_landmarker", "face_detection_full_range", "palm_detection", "hand_landmark"}
-OF_BUILD = OF_CURATE | {"selfie_segmentation", "silero_vad", "text_detection"}
+OF_BUILD = OF_CURATE | {"selfie_segmentation", "silero_vad", "text_detection", "dlib-resnet"}
 
 
 @pytest.fixture
@@ -50,6 +50,17 @@ def test_a_trainer_gets_what_its_build_needs_and_no_more(fetch):
     assert fetch("--for", "ltx2") == OF_BUILD | {WHISPER}
     assert fetch("--for", "ltx2", "--set", "run.face.gpus=0.5") == OF_BUILD | {TURBO}
     assert fetch("--for", "musubi", "--measure", "transcript") == OF_BUILD | {WHISPER}
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [["people.find=false"], ["run.store_analysis=false"], ["character.each=false", "window.tile=false"]],
+    ids=" ".join,
+)
+def test_a_build_that_cannot_keep_embeddings_looks_for_no_people_and_needs_no_network_for_them(settings):
+    config = Recipe("musubi", overrides=settings).settings()
+    assert not config.people.find
+    assert "dlib-resnet" not in weights(config)
 
 
 def test_a_trainer_with_skeletons_gets_their_networks(fetch):

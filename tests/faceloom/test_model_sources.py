@@ -1,5 +1,6 @@
 """Where pinned files come from: their makers, a port, and only on request a third party."""
 
+import bz2
 import hashlib
 import io
 import tempfile
@@ -85,6 +86,22 @@ def test_a_broken_download_is_named_and_loses_nothing(makers, monkeypatch, fault
             places(*CONTENT)
     assert kept() == ["weights-b.bin"]
     assert places(*CONTENT) == ["127.0.0.1"]
+
+
+def test_a_file_that_its_makers_have_compressed_is_unpacked_and_checked(server, registry):
+    registry["weights-a"] = replace(registry["weights-a"], url=f"{server.url}/a.dat.bz2", third_party=True)
+    packed = bz2.compress(CONTENT["weights-a"])
+    for sent, words in (
+        (b"<html>", "not a whole archive"),
+        (packed[:-20], "not a whole archive"),
+        (bz2.compress(CONTENT["weights-a"] + b"more"), "not the file that was tested"),
+    ):
+        server.files["/a.dat.bz2"] = sent
+        with pytest.raises(UserError, match=rf"{words}.*\n.*a.dat.bz2, unpacked, into"):
+            places("weights-a")
+        assert kept() == []
+    server.files["/a.dat.bz2"] = packed
+    assert places("weights-a") == ["127.0.0.1"]
 
 
 def test_a_full_disk_is_one_sentence_and_no_reason_to_ask_a_third_party(makers, monkeypatch, tmp_path, run):
