@@ -32,6 +32,7 @@ from faceloom.cli import (
     measure,
     models,
     pairs,
+    people,
     runs,
     settings,
     shards,
@@ -51,7 +52,7 @@ _TASKS = {
     "Start here": ("build", "demo", "doctor"),
     "Make a dataset step by step": ("ingest", "curate", "add", "measure", "captions", "status", "verify"),
     "See why clips were kept or dropped": ("audit", "explain", "what-if", "apply", "calibrate", "inspect", "landmarks"),
-    "Manage and export a dataset": ("export-clips", "shards", "copies", "pairs", "card", "takedown"),
+    "Manage and export a dataset": ("export-clips", "shards", "people", "copies", "pairs", "card", "takedown"),
     "Train and animate": ("encode", "train", "export", "animate", "app", "evaluate"),
     "Models and settings": ("models", "settings"),
 }
@@ -81,7 +82,7 @@ for _commands in (
     *(build.commands, ingest.group, runs.commands, runs.encoding, dataset.commands, audit.commands, audit.group),
     *(landmarks.group, copies.commands, captions.commands, shards.group, takedown.commands, train.commands),
     *(animate.commands, evaluate.commands, pairs.commands, models.group, settings.commands, doctor.commands),
-    *(add.commands, measure.commands, shards.commands, card.commands, demo.commands),
+    *(add.commands, measure.commands, shards.commands, card.commands, people.commands, demo.commands),
 ):
     app.add_typer(_commands)
 

@@ -1,0 +1,78 @@
+"""``faceloom people``: lists who is in the footage."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from rich.table import Table
+
+from faceloom.cli.answers import print_json, text_console
+from faceloom.cli.options import AsJson
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.storage.location import location
+
+commands = typer.Typer()
+
+_LISTED = 50
+
+
+@commands.command("people", epilog="Example: faceloom people talks")
+def people(
+    folder: Annotated[Path, typer.Argument(metavar="DIR", parser=location, help="A build or a dataset.")],
+    everybody: Annotated[
+        bool, typer.Option("--all", help=f"List everybody, not only the {_LISTED} with most footage.")
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """List the people in the footage, with their ids, names and minutes, and a moment that shows each.
+
+    If the dataset has changed since its faces were sorted into people, they are sorted again first.
+    """
+    from faceloom.shards._format.storage import file_names
+    from faceloom.shards._people.listing import list_people
+    from faceloom.shards._people.run import find_people
+    from faceloom.shards._selecting.traits import read_traits
+    from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+
+    is_build = not (folder / RECORD_NAME).exists() and RECORD_NAME in file_names(folder / "dataset")
+    dataset = folder / "dataset" if is_build else folder
+    with text_console(stderr=True).status("sorting faces into people"):
+        lanes, record = find_people(dataset), DatasetRecord.load(dataset)
+        if not len(lanes) and not record.config.get("people", {}).get("find"):
+            raise UserError(
+                f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
+                "with --reuse and --set people.find=true"
+            )
+        samples = read_traits(dataset, record)
+        found = list_people(lanes, samples.track.names.take(samples.track.codes), samples.seconds)
+    if as_json:
+        print_json({"dataset": str(dataset), "people": found})
+        return
+    console, listed = text_console(), found if everybody else found[:_LISTED]
+    table = Table(box=None, pad_edge=False)
+    for heading in ("person", "name", "min kept", "min seen", "sources", "to be seen in"):
+        table.add_column(
+            heading, justify="right" if heading.startswith(("min", "sources")) else "left", overflow="fold"
+        )
+    table.columns[0].no_wrap = True
+    for each in listed:
+        table.add_row(*_cells(each))
+    if listed:
+        console.print(table)
+    kept = sum(each["kept_s"] > 0 for each in found)
+    rest = f"; --all lists the other {len(found) - len(listed):,}" if len(listed) < len(found) else ""
+    typer.echo(f"{counted(len(found), 'person', 'people', grouped=True)}, {kept:,} with samples{rest}")
+
+
+def _cells(person: Mapping[str, Any]) -> list[str]:
+    from faceloom.curation._time.words import clock
+
+    seen = person["seen"]
+    where = f"{seen['source_key']} at {clock(seen['time_s'])}"
+    if face := seen["face"]:
+        where += ", " + ("left", "middle", "right")[min(2, int(3 * (face[0] + face[2]) / 2))]
+    kept = f"{person['kept_s'] / 60:,.2f}" + ("" if person["chosen"] else " (not chosen)")
+    seen_min, sources = f"{person['seen_s'] / 60:,.2f}", f"{len(person['sources']):,}"
+    return [person["person"], person["name"] or "", kept, seen_min, sources, where]
