@@ -2,8 +2,8 @@
 
     python -m bench.embeddings VIDEO [--only cost|dlib] [--keep DIR]
 
-``cost`` builds VIDEO with ``--for musubi``. It compares the CPU time of the step ``embeddings``, from the telemetry, with that
-of the command and all of Ray's processes. Two builds, one of them without embeddings, would differ more by chance.
+``cost`` builds VIDEO with ``--for musubi``. It compares the CPU time of the step ``embeddings``, from the telemetry, with
+that of the command and all of Ray's processes. Two builds, one of them without embeddings, would differ more by chance.
 
 ``dlib`` needs the package ``dlib``, and is left out without it. It takes every face in some frames of VIDEO, at their own
 size and enlarged, so that the pyramid is used. Both get the same five points, rounded because dlib takes whole pixels.

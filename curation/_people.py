@@ -14,6 +14,6 @@ class PeopleConfig(Section):
     """Store an embedding of every face in the analysis, and sort the faces into people. Embeddings are biometric data. It
     needs ``run.store_analysis``. A build sorts them by itself; after ``curate``, run ``faceloom people``."""
     model: Literal["dlib", "sface", "arcface"] = "dlib"
-    """The recognition network."""
+    """The recognition network. ``dlib`` is downloaded; you must supply the file of the others."""
     max_distance: float | None = Field(None, gt=0)
     """Groups of faces are one person if their embeddings are at most this far apart. By default, the network's own limit."""

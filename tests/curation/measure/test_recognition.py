@@ -1,5 +1,6 @@
 """A network made by hand tells faces by the means of their patches; the true ones are for users to supply."""
 
+import hashlib
 from pathlib import Path
 
 import cv2
@@ -9,7 +10,7 @@ import pytest
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.identity import least_similarity
-from faceloom.curation._vision.recognition import NETWORKS, Recogniser
+from faceloom.curation._vision.recognition import NETWORKS, Embedder, Recogniser
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Face
@@ -37,6 +38,17 @@ def test_a_face_is_itself_wherever_it_is_in_the_picture_and_however_large(
     moved = cv2.warpAffine(man[0], np.array([[2.0, 0, 90], [0, 2.0, 40]]), (520, 400), flags=cv2.INTER_CUBIC)
     there = recogniser.embed(moved, only_face(moved, finder))
     assert here @ there > 0.98
+
+
+def test_a_supplied_network_can_tell_people_apart_in_place_of_dlibs(network, man, finder, tmp_path, monkeypatch):
+    monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
+    (tmp_path / "identity").mkdir()
+    (tmp_path / "identity/arcface.onnx").write_bytes(network.read_bytes())
+    embedder, faces = Embedder("arcface"), [(frame, only_face(frame, finder)) for frame in (man[0], man[100])]
+    each = np.array([embedder.embed(*face) for face in faces])
+    np.testing.assert_array_equal(each[0], Recogniser("arcface", network).embed(*faces[0]))
+    np.testing.assert_allclose(embedder.mean(each), each.sum(axis=0) / np.linalg.norm(each.sum(axis=0)), atol=1e-6)
+    assert Embedder.sha256_of("arcface") == hashlib.sha256(network.read_bytes()).hexdigest()
 
 
 def test_pixels_reach_a_network_in_the_range_it_was_trained_with(
