@@ -13,7 +13,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
-"""More tell people apart no better, nor does choosing the sharpest."""
+"""More frames, or choosing the sharpest, gain little."""
 _FULL_PX = 100.0  # the network sees no more of a larger face
 
 
@@ -81,7 +81,8 @@ def embed_lanes(
 
     ``zero_s`` is the time of the source's first frame.
     """
-    views, found, size = [view for lane in lanes for view in lane.views], {}, (0, 0)
+    views, size = [view for lane in lanes for view in lane.views], (0, 0)
+    found: dict[View, np.ndarray] = {}
     for time_s, frame in frames:
         found |= {view: embedder.embed(frame, view.face) for view in views if view.time_s == time_s}
         size = frame.shape[1], frame.shape[0]
