@@ -84,7 +84,7 @@ class Beside:
             ) from None
 
     def _is_outdated(self, page: Path) -> bool:
-        receipts = (self.dataset / RECEIPTS_FOLDER / each.name for each in read_receipts(self.dataset) if each.clips)
+        receipts = (self.dataset / RECEIPTS_FOLDER / each.name for each in read_receipts(self.dataset) if each.files)
         return any(page.stat().st_mtime <= receipt.stat().st_mtime for receipt in receipts)
 
 

@@ -3,6 +3,7 @@
 import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -42,7 +43,9 @@ def takedown(
     persons: Annotated[
         list[str] | None,
         typer.Option(
-            "--person", metavar="NAME", help="Remove the clips that show, or may show, this person. Repeatable."
+            "--person",
+            metavar="NAME",
+            help="Remove this person, by a name of your list or an id that `faceloom people` shows. Repeatable.",
         ),
     ] = None,
     licences: Annotated[
@@ -102,7 +105,7 @@ def takedown(
                     console.print(f"  {source}", highlight=False, soft_wrap=True)
                 if len(each.sources) > _SHOWN:
                     console.print(f"  and {counted(len(each.sources) - _SHOWN, 'more source')}, which --json lists")
-                for line in _track_lines(each, plan=plan):
+                for line in chain(_track_lines(each, plan=plan), _person_lines(each)):
                     console.print(f"  {line}", highlight=False, soft_wrap=True)
                 if each.analysed:
                     clips = counted(each.analysed_clips, "clip")
@@ -114,7 +117,7 @@ def takedown(
             for outputs in beside.values():
                 held.enter_context(outputs.reserved())
             receipts = take_down(findings, reason)
-            cleared = [line for each in findings.found for line in beside[each.root].clear(changed=bool(each.clips))]
+            cleared = [line for each in findings.found for line in beside[each.root].clear(changed=each.changes)]
     if as_json:
         print_json(
             [
@@ -160,6 +163,27 @@ def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
         yield f"  and {counted(len(found.tracks) - _SHOWN, 'more track')}, which --json lists"
     source = shlex.quote(next(iter(sources))[1]) if len(sources) == 1 else "SOURCE"
     yield f"to see who they are: faceloom inspect {shlex.quote(str(found.root))} {source} --by-id"
+
+
+def _person_lines(found: "Found") -> Iterator[str]:
+    """What goes besides the samples of a person, and what the user must decide or look for."""
+    from faceloom.curation._time.words import clock
+
+    if lanes := found.bare_lanes:
+        sources = counted(len({lane.source for lane in lanes}), "source")
+        yield f"also covers {counted(len(lanes), 'lane')} without samples that may show the person, in {sources}"
+    if found.doubts:
+        yield f"{counted(len(found.doubts), 'doubtful track stays', 'doubtful tracks stay')}; to remove one, add its option:"
+    for doubt in found.doubts[:_SHOWN]:
+        track = doubt.track
+        about = track.source[1], f"{clock(track.spans[0][0])} to {clock(track.spans[-1][1])}", track.place
+        yield f"  --track {track.name}: {', '.join(filter(None, about))} ({doubt.why})"
+    if len(found.doubts) > _SHOWN:
+        yield f"  and {counted(len(found.doubts) - _SHOWN, 'more track')}, which --json lists"
+    if sources_in_doubt := {doubt.track.source[1] for doubt in found.doubts}:
+        source = shlex.quote(*sources_in_doubt) if len(sources_in_doubt) == 1 else "SOURCE"
+        yield f"to see who they are: faceloom inspect {shlex.quote(str(found.root))} {source} --by-id"
+    yield from (f"warning: {line}" for line in found.unsearched)
 
 
 def _not_reached(found: Sequence["Found"]) -> list[str]:

@@ -7,8 +7,9 @@ Every table has a ``clip_id``, and one row group per clip. What the other column
 
 import hashlib
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -212,21 +213,37 @@ class BlockAnalysis:
         groups = (self._files[name].metadata.row_group(group) for name in own for group in own[name])
         return sum(group.column(at).total_compressed_size for group in groups for at in range(group.num_columns))
 
-    def write_without(self, clip_ids: Collection[str], out: Path, fragment: bytes | None) -> None:
+    def table_names(self, clip_id: str) -> set[str]:
+        """The tables that have rows of one clip."""
+        return set(self._groups.get(clip_id, ()))
+
+    def write_without(
+        self,
+        clip_ids: Collection[str],
+        out: Path,
+        fragment: bytes | None,
+        left_of: Mapping[str, Callable[[pa.Table], pa.Table]],
+    ) -> None:
         """Write into the dataset ``out`` the tables that lose rows of these clips, and the record.
 
         ``fragment`` has the new bytes of the block's ledger fragment, if it changes. A table that loses all its rows is
-        written without any, because a replacement of files cannot delete one.
+        written without any, because a replacement of files cannot delete one. The tables that ``left_of`` names keep what
+        it returns for the rows of each of these clips.
         """
         hashes = dict(self.record.tables)
         for name, file in self._files.items():
             gone = {group for clip_id in clip_ids for group in self._groups.get(clip_id, {}).get(name, ())}
-            if not gone:
+            read = partial(file.read_row_group, use_threads=False)
+            left = {group: left_of[name](read(group)) for group in gone if name in left_of}
+            if all(group in left and left[group].equals(read(group)) for group in gone):
                 continue
             buffer = pa.BufferOutputStream()
             with _writer(buffer, file.schema_arrow) as writer:
-                for group in sorted(set(range(file.num_row_groups)) - gone):
-                    writer.write_table(file.read_row_group(group, use_threads=False))
+                for group in range(file.num_row_groups):
+                    if group not in gone:
+                        writer.write_table(read(group))
+                    elif len(left.get(group, ())):
+                        writer.write_table(left[group])
             hashes[name] = _write_table(out, name, self._part, buffer)
         _write_record(out, self._part, hashes, self.record.ledger if fragment is None else _sha256(fragment))
 

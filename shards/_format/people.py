@@ -71,6 +71,16 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
         raise UserError(f"{path} cannot be read ({error}); delete it, and run: faceloom people {root}") from None
 
 
+def lane_names(people: pa.Table) -> pa.Array:
+    """For each row, a text that the lane has in every build of its source: the source, its start and its place."""
+    face = people["face"].combine_chunks()
+    sides = [pc.list_element(pc.fill_null(face, [0.0] * 4), side) for side in range(4)]
+    numbers = (
+        pc.round(pc.multiply(each, 1000)).cast(pa.int64()).cast(pa.string()) for each in (people["t0_s"], *sides)
+    )
+    return pc.binary_join_element_wise(people["dataset"], people["source_key"], *numbers, "/").combine_chunks()
+
+
 def write_people(root: Path, people: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
     write_table(root / PEOPLE_NAME, people.replace_schema_metadata({"base": base}))

@@ -19,6 +19,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from faceloom.errors import UserError
+from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
 
@@ -52,7 +53,8 @@ def key_of(kind: str, name: str) -> str:
     """The key of a ``source``, ``person``, ``licence``, ``clip``, ``track`` or ``file``, or of a source that is ``closed``.
 
     Sources and persons are named ``DATASET/NAME``. A closed source keeps its samples, but gives no new ones: a face was taken
-    down from it that nothing would recognise in another window.
+    down from it that nothing would recognise in another window. A ``lane`` that was taken down, and one that is
+    ``doubtful``, have their :func:`lane_names`. A track that stays is ``beside`` a person whom its crop may show.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
@@ -91,6 +93,21 @@ class KeptOut:
         ends += [end.rpartition(".")[0] for end in ends]
         names = [*ends, *(f"{corpus}/{end}" for corpus in corpora for end in ends)]
         return file_key(path) in self.keys or any(key_of("source", name) in self.keys for name in names)
+
+    def may_show(self, clip: Mapping[str, Any]) -> bool:
+        """Whether the frames of this clip's file may show somebody who was taken down. ``clip`` has ``path`` and source."""
+        closed = key_of("closed", f"{clip['dataset']}/{clip['source_key']}")
+        return bool(self.keys) and (closed in self.keys or file_key(clip["path"]) in self.keys)
+
+    def knows(self, kind: str) -> bool:
+        """Whether there is any key of this ``kind``."""
+        return any(key.startswith(f"{kind}:") for key in self.keys)
+
+    def among(self, kind: str, names: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bool_]:
+        """Which of ``names`` have a key of this ``kind``."""
+        if not self.knows(kind):
+            return np.zeros(len(names), bool)
+        return np.fromiter((key_of(kind, name) in self.keys for name in names.to_pylist()), bool, len(names))
 
     def without(self, table: pa.Table) -> pa.Table:
         """A ledger or manifest without the rows that must stay out."""
@@ -139,6 +156,12 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
     """Raise :class:`UserError` if any of these rows of its ledger were taken down from ``root``, as in a restored backup."""
     if kept_out(root).rows(rows).any():
         raise UserError(f"{root} has clips that were taken down; remove them first: faceloom takedown {root}")
+
+
+def refuse_lanes_put_back(root: Path) -> None:
+    """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. Those without samples may have no row of their own."""
+    if (taken_down := kept_out(root)).knows("lane") and taken_down.among("lane", lane_names(read_people(root))).any():
+        raise UserError(f"{root} has faces that were taken down; remove them first: faceloom takedown {root}")
 
 
 def write_receipt(root: Path, receipt: Receipt) -> None:

@@ -1,7 +1,7 @@
 """Keeps the ledger true when some samples of a clip go and others stay."""
 
 import itertools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 import pyarrow as pa
@@ -11,6 +11,8 @@ TAKEN_DOWN, TO_RECOMPUTE = "taken_down", "to_recompute"
 """Why a stretch that once had a sample is ``unused``."""
 
 Stretches = list[dict[str, Any]]
+Span = Mapping[str, Any]
+"""A stretch or a whole lane: it has ``lane``, ``t0_s`` and ``t1_s``."""
 
 
 def track_of(rows: pa.Table) -> pa.Array:
@@ -19,16 +21,27 @@ def track_of(rows: pa.Table) -> pa.Array:
     return pc.coalesce(*(rows[name].cast(pa.string()) for name in names)).combine_chunks()
 
 
-def without_tracks(fragment: pa.Table, gone: pa.Array) -> tuple[pa.Table, int]:
-    """A fragment of the ledger, prepared for losing the rows ``gone``, and how many clips get a new own row.
+def is_within(span: Span, others: Iterable[Span]) -> bool:
+    """Whether one of ``others`` has the lane and the middle of ``span``. All are of one clip."""
+    middle_s = (span["t0_s"] + span["t1_s"]) / 2
+    return any(each["lane"] == span["lane"] and each["t0_s"] <= middle_s < each["t1_s"] for each in others)
 
-    The stretches of these tracks keep only their time. If a clip's own row goes, the first that stays takes its place.
+
+def without_tracks(
+    fragment: pa.Table, gone: pa.Array, lanes: Mapping[str, Iterable[Span]]
+) -> tuple[pa.Table, dict[str, str]]:
+    """A fragment of the ledger, prepared for losing the rows ``gone`` and, by the id of their clip, further ``lanes``.
+
+    Their stretches keep only their time. If a clip's own row goes, the first that stays takes its place; the second result
+    has the id of each such heir, by that of its clip.
     """
     if "stretches" not in fragment.column_names:
-        return fragment, 0
+        return fragment, {}
     lost = set(gone.to_pylist())
     ids, of_clip, stretches = (fragment[name].to_pylist() for name in ("clip_id", "of_clip", "stretches"))
     own = {clip: at for at, clip in enumerate(ids) if stretches[at] is not None}
+    for clip, at in own.items():
+        stretches[at] = list(_blanked(stretches[at], lost, lanes.get(clip, ())))
     heirs: dict[str, str] = {}
     for at, clip in enumerate(of_clip):
         if clip in lost and clip in own and ids[at] not in lost:
@@ -36,20 +49,19 @@ def without_tracks(fragment: pa.Table, gone: pa.Array) -> tuple[pa.Table, int]:
                 of_clip[at] = heirs[clip]
             else:
                 heirs[clip], of_clip[at], stretches[at] = ids[at], None, stretches[own[clip]]
-    stretches = [each and list(_blanked(each, lost)) for each in stretches]
     windows = [0 if clip is None else at for clip, at in zip(of_clip, fragment["window"].to_pylist(), strict=True)]
     for name, values in (("of_clip", of_clip), ("window", windows), ("stretches", stretches)):
         fragment = _with(fragment, name, values)
-    return fragment, len(heirs)
+    return fragment, heirs
 
 
-def _blanked(stretches: Stretches, lost: set[str]) -> Iterator[dict[str, Any]]:
+def _blanked(stretches: Stretches, lost: set[str], lanes: Iterable[Span]) -> Iterator[dict[str, Any]]:
     # The stretches of a track follow one another, with one lane and one face.
     for _, run in itertools.groupby(stretches, lambda each: (each["lane"], each["face"])):
         track = list(run)
         concerned = any(each["sample"] in lost for each in track)
         for each in track:
-            if concerned and (each["sample"] is None or each["sample"] in lost):
+            if each["sample"] in lost or (each["sample"] is None and (concerned or is_within(each, lanes))):
                 when = {name: each[name] for name in ("lane", "t0_s", "t1_s")}
                 yield dict.fromkeys(each) | when | {"outcome": "unused", "rule": TAKEN_DOWN}
             else:

@@ -1,7 +1,8 @@
 """Removes clips from the stored analysis.
 
 Its rows are not kept by person: the census has everybody in the picture, and a track has the faces beside it. So a source
-that loses anything loses its whole analysis.
+that loses anything loses its whole analysis. Only the embeddings of the lanes that stay are kept, so that these stay
+the same people.
 """
 
 from collections.abc import Collection, Mapping
@@ -23,7 +24,9 @@ from faceloom.shards._format.analysis import (
     remove_analysis,
     table_path,
 )
+from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.storage import file_names, read_bytes, remove_temporaries
+from faceloom.shards._removing.lanes import LostLanes
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
 
 logger = getLogger("faceloom.shards.takedown")
@@ -41,11 +44,12 @@ def clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
 
 
 def with_analysis(root: Path, clips: ByBlock) -> ByBlock:
-    """Those of ``clips`` that have rows in the analysis of ``root``, or may have, because that of their block is damaged."""
+    """Those of ``clips`` that have more than embeddings in the analysis of ``root``, or may have, because it is damaged."""
     found = {}
     for part in sorted(clips.keys() & set(analysed_parts(root))):
         try:
-            stored = set(BlockAnalysis(root, part).clip_ids).intersection(clips[part])
+            block = BlockAnalysis(root, part)
+            stored = {clip for clip in clips[part] if block.table_names(clip) - {EMBEDDINGS_TABLE}}
         except AnalysisError:
             stored = set(clips[part])
         if stored:
@@ -87,12 +91,14 @@ def _has_whole_export_table(root: Path, part: int) -> bool:
     return True
 
 
-def prepare_without(root: Path, prepared: Path, clips: ByBlock) -> None:
+def prepare_without(root: Path, prepared: Path, clips: ByBlock, lost: LostLanes | None = None) -> None:
     """Write into ``prepared`` the analysis without ``clips``, and a new record for each ledger fragment that is there.
 
+    Their embeddings stay, but for those of the ``lost`` lanes.
     The export's checksums of these blocks are deleted at once. Without them, a later build only encodes its videos again.
     """
     fragments = file_names(prepared / LEDGER_FOLDER)
+    left_of = {EMBEDDINGS_TABLE: lost.left_of if lost else lambda rows: rows}
     for part in analysed_parts(root):
         new = ledger_path(prepared, part)
         if part not in clips and new.name not in fragments:
@@ -103,4 +109,4 @@ def prepare_without(root: Path, prepared: Path, clips: ByBlock) -> None:
             remove_analysis(root, part)
             continue
         table_path(root, EXPORT_TABLE, part).unlink(missing_ok=True)
-        block.write_without(clips.get(part, ()), prepared, read_bytes(new) if new.name in fragments else None)
+        block.write_without(clips.get(part, ()), prepared, read_bytes(new) if new.name in fragments else None, left_of)

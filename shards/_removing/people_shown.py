@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._removing.lanes import Lane
 from faceloom.shards.dataset import ledger_path
 
 _COLUMNS = ["clip_id", "dataset", "source_key", "outcome", "track", "stretches"]
@@ -39,6 +40,16 @@ class Track:
             return ""
         x, y = (sum(value > edge for edge in edges) for value, edges in zip(self.centre, _EDGES, strict=True))
         return f"{_ABOVE[y]} {_BESIDE[x]}".strip()
+
+    def as_json(self) -> dict[str, Any]:
+        """What ``--json`` prints."""
+        return {"track": self.name or None, "source": "/".join(self.source), "place": self.place, "spans_s": self.spans}
+
+
+def track_of_lane(lane: Lane) -> Track:
+    """``lane`` with all its time as one span. Without samples, it has no name."""
+    centre = ((lane.face[0] + lane.face[2]) / 2, (lane.face[1] + lane.face[3]) / 2) if lane.face else None
+    return Track(lane.track or "", (lane.dataset, lane.source_key), ((lane.t0_s, lane.t1_s),), centre)
 
 
 def tracks_in(root: Path, parts: Collection[int], sources: Collection[tuple[str, str]]) -> list[Track]:

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.shards._format.captions import CAPTIONS_FOLDER
 from faceloom.shards._format.measures import remove_rows
+from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
 from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
 from faceloom.shards._format.signatures import SIGNATURE_FOLDER
@@ -34,6 +35,7 @@ from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_tracks
 from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
+from faceloom.shards._removing.lanes import Lane, LostLanes, without_strangers
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -57,18 +59,21 @@ _OF_BLOCK = (SHARD_FOLDER, LEDGER_FOLDER, SIGNATURE_FOLDER, CAPTIONS_FOLDER, _TE
 _TABLE = re.compile(r"part-\d+\.parquet")
 
 
-def remove_clips(root: Path, rows: pa.Table, receipt: Receipt, analysed: ByBlock | None = None) -> Receipt:
+def remove_clips(
+    root: Path, rows: pa.Table, receipt: Receipt, analysed: ByBlock | None = None, lanes: Sequence[Lane] = ()
+) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
     ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
-    ``analysed`` are the clips that lose their stored analysis; by default, those of ``rows``.
+    ``lanes`` go, too; the samples of any that has some must be among ``rows``.
+    ``analysed`` are further clips that lose their stored analysis.
     No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
 
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
     _remove_uncommitted(root)
     with _explained(root):
-        return _Removal(root, rows).carry_out(receipt, clips_by_block(rows) if analysed is None else analysed)
+        return _Removal(root, rows, lanes).carry_out(receipt, analysed or {})
 
 
 def remove_analysed(root: Path, analysed: ByBlock, receipt: Receipt) -> Receipt:
@@ -168,9 +173,12 @@ class _Changed:
 class _Removal:
     """The removal of some rows from one dataset."""
 
-    def __init__(self, root: Path, rows: pa.Table) -> None:
+    def __init__(self, root: Path, rows: pa.Table, lanes: Sequence[Lane]) -> None:
         self._root, self._next = root, root / NEXT_FOLDER
-        self._rows = rows
+        self._rows, self._lost = rows, LostLanes(rows, lanes)
+        self._clips = clips_by_block(rows)
+        for lane in lanes:
+            self._clips.setdefault(lane.part, set()).add(lane.clip_id)
         self._gone = rows["clip_id"].combine_chunks()
         # Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row.
         self._with_clips = pa.concat_arrays([self._gone, track_of(rows)])
@@ -182,7 +190,7 @@ class _Removal:
 
     def carry_out(self, receipt: Receipt, analysed: ByBlock) -> Receipt:
         record = self._record
-        parts = sorted(set(self._rows["part"].to_pylist()))
+        parts = [part for part in sorted(self._clips) if _exists(ledger_path(self._root, part))]
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
         base = _Changed()
         for part in parts:
@@ -211,10 +219,12 @@ class _Removal:
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
         self._write_relations(new)
         self._write_copies(new)
+        self._write_people()
         self._write_beside()
         remove_rows(self._root, self._next, self._gone)
         self._write_logs()
-        prepare_without(self._root, self._next, analysed)
+        clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
+        prepare_without(self._root, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
 
     def _write_part(self, part: int, name: str, record: DatasetRecord | LayerRecord, changed: _Changed) -> None:
@@ -224,10 +234,12 @@ class _Removal:
             check_sha256(path, record.ledger[part])
         table = pq.read_table(parquet_source(path))
         gone = pc.is_in(table["clip_id"], self._gone).to_numpy()
-        if not gone.any():
-            return
         if name == BASE_LAYER:
-            table, self._heirs[part] = without_tracks(table, self._gone)
+            table, heirs = without_tracks(table, self._gone, self._lost.spans)
+            self._lost.note(table, heirs)
+            self._heirs[part] = len(heirs)
+        elif not gone.any():
+            return
         done = "kept" if name == BASE_LAYER else "encoded"
         layer = StoredLayer(self._root, name, record, done, table, np.full(len(table), part))
         run = (table.schema.metadata or {}).get(b"run", b"").decode()
@@ -289,6 +301,12 @@ class _Removal:
         untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
         valid = base == self._record.checksum and after.equals(untouched)
         write_copies(self._next, after, new.checksum if valid else "")
+
+    def _write_people(self) -> None:
+        """Prepare ``people.parquet`` without the lost lanes. Everybody else keeps their id."""
+        before = read_people(self._root)
+        if not (after := self._lost.left_of(before)).equals(before):
+            write_people(self._next, without_strangers(after))
 
     def _write_beside(self) -> None:
         """Prepare every table ``FOLDER/part-NNNNN.parquet`` that has a ``clip_id``, such as captions, without these clips."""

@@ -9,11 +9,12 @@ import hashlib
 import json
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
+from itertools import chain
 from logging import getLogger
 from pathlib import Path
 from typing import Any
@@ -44,7 +45,10 @@ from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
-from faceloom.shards._removing.people_shown import Track, tracks_in
+from faceloom.shards._removing.doubts import IN_CROP, Doubt, doubts_in
+from faceloom.shards._removing.lanes import Lane
+from faceloom.shards._removing.people_shown import Track, track_of_lane, tracks_in
+from faceloom.shards._removing.recognised import Recognised, recognise, rows_of
 from faceloom.shards._removing.removal import remove_analysed, remove_clips, remove_strays, rename_groups
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.relations import SCHEMA as RELATIONS
@@ -59,12 +63,14 @@ _COLUMNS = {
         *("may_show", "track"),
     )
 }
+_RECOGNISED = "recognised"
 
 
 @dataclass(frozen=True)
 class Request:
     """What is to be taken down. Sources and persons may be named with their dataset before them: ``DATASET/NAME``.
 
+    ``persons`` are names of the user's list, or ids of ``people.parquet``.
     ``same_person`` are clips, by id or source, of people who are to be removed wherever ``faceloom copies`` found them.
     ``tracks`` are samples, by id, that go with all samples of the same person in the same shot.
     """
@@ -100,6 +106,22 @@ class Found:
     """Whether samples stay in a source from which a person goes. Their audio may have the person's voice."""
     analysed: ByBlock = field(default_factory=dict)
     """The clips that lose their stored analysis, also those that stay."""
+    lanes: tuple[Lane, ...] = ()
+    """The lanes in which the people were recognised, and the doubtful ones without samples."""
+    doubts: tuple[Doubt, ...] = ()
+    """The tracks that stay, but may show the people."""
+    unsearched: tuple[str, ...] = ()
+    """Where the people may be without having been found, in words."""
+
+    @property
+    def changes(self) -> bool:
+        """Whether anything of the ledger is to be removed."""
+        return bool(len(self.rows) or self.lanes)
+
+    @property
+    def bare_lanes(self) -> list[Track]:
+        """Those of the lanes that have no samples."""
+        return [track_of_lane(lane) for lane in self.lanes if lane.track is None]
 
     def loses(self, track: Track) -> bool:
         """Whether ``track`` is to be removed."""
@@ -147,11 +169,10 @@ class Found:
             "analysed_clips": self.analysed_clips,
             "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
-            "tracks": [
-                {"track": each.name, "source": "/".join(each.source), "place": each.place, "spans_s": each.spans}
-                | {"removed": self.loses(each)}
-                for each in self.tracks
-            ],
+            "tracks": [each.as_json() | {"removed": self.loses(each)} for each in self.tracks],
+            "lanes_without_samples": [each.as_json() for each in self.bare_lanes],
+            "doubtful": [each.track.as_json() | {"why": each.why} for each in self.doubts],
+            "unsearched": self.unsearched,
         }
 
 
@@ -207,12 +228,18 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         )
     ledger = pa.concat_tables(_read_ledger(number, root) for number, root in enumerate(roots))
     chosen = _Choice(ledger, KeptOut(frozenset(key for receipt in done for key in receipt.keys)))
-    unfinished = any(not record.in_work(root).complete for root, record in zip(roots, records, strict=True))
-    missing = chosen.add_named(request)
+    finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
+    # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
+    former = {name: [each for each in receipts if key_of("person", name) in each.keys] for name in request.persons}
+    before = KeptOut(frozenset(key for each in chain(done, *former.values()) for key in each.keys))
+    people, known = recognise(roots, request.persons, chosen.listed_tracks(request.persons), before)
+    missing = chosen.add_named(request, known | {name for name, found in former.items() if found})
     missing += chosen.add_tracks(request.tracks)
+    for root, recognised in zip(roots, people, strict=True):
+        chosen.add_lanes(rows_of(root, recognised.theirs), recognised.going)
     if request.same_person:
         missing += chosen.add_people(request.same_person, _relations(roots, records, strict=True))
-    if missing and not done and not (unfinished and len(ledger)):
+    if missing and not done and (all(finished) or not len(ledger)):
         if near := _same_file_name(ledger, request.sources):
             raise UserError(
                 f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; did you mean "
@@ -221,9 +248,10 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
             )
         of_tracks = "clip_id, track, " if request.tracks else ""
         query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
+        ids = f", or faceloom people {roots[0]}" if len(people[0].people) else ""
         raise UserError(
             f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
-            f'{roots[0]} "{query}"'
+            f'{roots[0]} "{query}"{ids}'
         )
     chosen.add_duplicates()
     chosen.add_copies(_relations(roots, records, strict=False))
@@ -233,6 +261,8 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
     keys = chosen.keys(request) | {key for receipt in done for key in receipt.keys}
+    keys = keys.union(*(each.keys for each in people))
+    staying, with_people = chosen.staying(), bool(request.persons) and any(len(each.people) for each in people)
     found = []
     for number, root in enumerate(roots):
         own = pc.field("root") == number
@@ -245,8 +275,30 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
             losing = chosen.of_losing_sources(keys | kept_out(root).keys)
             analysed = with_analysis(root, clips_by_block(losing.filter(own)))
         shares_audio = bool(len(beside.filter(own)))
-        found.append(Found(root, rows.filter(own), len(others.filter(own)), tracks, shares_audio, analysed))
+        lanes, samples = tuple(people[number].going), staying.filter(own)
+        doubts = tuple(doubts_in(root, people[number], samples, before))
+        keys |= {key_of("beside", each.track.name) for each in doubts if each.why == IN_CROP}
+        unsearched = tuple(_unsearched(people[number], samples, finished=finished[number])) if with_people else ()
+        stay = len(others.filter(own))
+        found.append(Found(root, rows.filter(own), stay, tracks, shares_audio, analysed, lanes, doubts, unsearched))
     return Findings(request, tuple(found), keys, done)
+
+
+def _unsearched(found: Recognised, samples: pa.Table, *, finished: bool) -> Iterator[str]:
+    """Where no face was compared with those of the people. ``samples`` are the rows that stay."""
+    if not finished:
+        yield (
+            "the run is not finished, and nothing recognises the person in the footage that it has left; finish it first, or "
+            "look for them afterwards with `faceloom people`"
+        )
+    unknown = samples.filter(pc.invert(pc.is_in(track_of(samples), found.people["track"].combine_chunks())))
+    if len(unknown):
+        sources = unknown["source_key"].unique().to_pylist()
+        more = f" and {counted(len(sources) - 1, 'other source')}" if len(sources) > 1 else ""
+        yield (
+            f"the person was not searched for in {counted(len(track_of(unknown).unique()), 'track')} without an embedding, "
+            f"in {sources[0]}{more}; --source NAME --plan lists the tracks of a source"
+        )
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
@@ -273,8 +325,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             keys=tuple(sorted(findings.keys)),
         )
         remove_strays(each.root)
-        if len(each.rows):
-            receipt = remove_clips(each.root, each.rows, receipt, each.analysed)
+        if each.changes:
+            receipt = remove_clips(each.root, each.rows, receipt, each.analysed, each.lanes)
         elif each.analysed:
             receipt = remove_analysed(each.root, each.analysed, receipt)
         elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
@@ -308,9 +360,17 @@ class _Choice:
         self.why = np.full(len(ledger), "", dtype=object)
         self._taken_before = taken_before.rows(ledger)
         self.why[self._taken_before] = "taken down"
+        self._with_lanes = np.zeros(len(ledger), bool)
+        """The own rows of clips that lose a lane."""
 
-    def add_named(self, request: Request) -> list[str]:
-        """Choose what the request names. Returns the names that nothing has."""
+    def listed_tracks(self, persons: Sequence[str]) -> pa.Array:
+        """The tracks that have one of these names in the user's list."""
+        names = pa.array(persons, pa.string())
+        columns = self._ledger["person_id"], _qualified(self._ledger, "person_id")
+        return track_of(self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns))))
+
+    def add_named(self, request: Request, known: Collection[str]) -> list[str]:
+        """Choose what the request names. Returns the names that nothing has, unless they are of ``known`` people."""
         missing = []
         for kind, names, columns in (
             ("source", request.sources, ("source_key", "path")),
@@ -330,7 +390,7 @@ class _Choice:
                     maybe = _equal(self._ledger["may_show"], name) | _equal(_qualified(self._ledger, "may_show"), name)
                     self._add(maybe, "may show the person")
                     rows |= maybe
-                if not rows.any():
+                if not rows.any() and not (kind == "person" and name in known):
                     missing.append(f"the {kind} {name!r}")
         return missing
 
@@ -343,6 +403,13 @@ class _Choice:
             if not named.any():
                 missing.append(f"the sample {name!r}")
         return missing
+
+    def add_lanes(self, rows: Collection[str], lanes: Sequence[Lane]) -> None:
+        """Choose the tracks and clips with the ids ``rows``, and note the clips that lose one of ``lanes``."""
+        ids, tracks = self._ledger["clip_id"], track_of(self._ledger)
+        names = pa.array(rows, pa.string())
+        self._add(_sharing(tracks, pc.or_(pc.is_in(ids, names), pc.is_in(tracks, names)).to_numpy()), _RECOGNISED)
+        self._with_lanes |= pc.is_in(ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
 
     def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
         """Choose all clips that may show the people of ``clips``. Returns those clips that nothing has."""
@@ -386,13 +453,14 @@ class _Choice:
         # Of a source that stays in part, only these clips are recognised.
         gone = (self.why != "") & (self.why != "licence")
         whole = self._of_whole_sources()
-        paths = self._ledger["path"].filter(pa.array(self.why != "")).unique().drop_null()
+        paths = self._ledger["path"].filter(pa.array(self._same_bytes(self._losing()))).unique().drop_null()
         found |= {file_key(path) for path in paths.to_pylist()}
         found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
         # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
         alone = self._single_tracks()
         found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
-        found |= {key_of("closed", name) for name in sources.filter(pa.array(self._closed())).unique().to_pylist()}
+        closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
+        found |= {key_of("closed", name) for name in sources.filter(pa.array(closed)).unique().to_pylist()}
         clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
 
@@ -406,14 +474,18 @@ class _Choice:
         """All rows of the sources that were named, or that lose a track."""
         return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
 
+    def staying(self) -> pa.Table:
+        """The rows of the samples that stay."""
+        return self._ledger.filter(pa.array((self.why == "") & _kept(self._ledger)))
+
     def staying_beside(self) -> pa.Table:
         """The rows of the samples that stay in sources from which a person goes."""
-        losing = self._same_bytes((self.why != "") & (self.why != "licence"))
+        losing = self._same_bytes(self._losing() & (self.why != "licence"))
         return self._ledger.filter(pa.array(losing & (self.why == "") & _kept(self._ledger)))
 
     def of_losing_sources(self, keys: frozenset[str]) -> pa.Table:
         """All rows of the files that lose any row, or have lost one by ``keys``, and of files with the same bytes."""
-        losing = self.why != ""
+        losing = self._losing()
         for column, key in (
             (self._ledger["path"], file_key),
             (_qualified(self._ledger, "source_key"), partial(key_of, "closed")),
@@ -422,14 +494,17 @@ class _Choice:
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._same_bytes(losing)))
 
+    def _losing(self) -> npt.NDArray[np.bool_]:
+        return np.asarray((self.why != "") | self._with_lanes, bool)
+
     def _single_tracks(self) -> npt.NDArray[np.bool_]:
         """The rows that go for their track, not for their clip. Those that went before have their keys already."""
         of_track = pc.is_valid(self._ledger["track"]).to_numpy()
-        return np.asarray(of_track & (self._taken_before | (self.why == "track") | (self.why == "copy")), bool)
+        return np.asarray(of_track & (self._taken_before | np.isin(self.why, ("track", "copy", _RECOGNISED))), bool)
 
     def _closed(self) -> npt.NDArray[np.bool_]:
-        """The rows of files that lose a face without a name."""
-        return self._same_bytes((self.why == "track") | (self._single_tracks() & ~self._taken_before))
+        """The rows of files that lose a face whose other tracks are not known."""
+        return self._same_bytes((self.why == "track") | (self._single_tracks() & (self.why == "copy")))
 
     def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
         """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""

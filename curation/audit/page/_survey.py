@@ -83,6 +83,7 @@ def survey(
 ) -> Survey:
     """Read the ledger of ``dataset``. Arguments and errors are those of :func:`write_page`."""
     fragments, kept_out = Fragments(dataset), receipts.kept_out(dataset)
+    receipts.refuse_lanes_put_back(dataset)
     charts, failures, licences = _Charts(config), _Failures(), _Licences()
     rows, seen = _Rows(config), SourceSurvey()
     with scratch_database() as scratch:
@@ -133,6 +134,7 @@ def survey(
             "composition": made_of.finish(_VALUES_SHOWN),
         }
     examples = [(example, rows.shown[example.row]) for example in rows.examples]
+    rows.withheld |= {example.row for example, row in examples if kept_out.may_show(row)}
     failed = int(np.sum(outcome == FAILED))
     return Survey(rows.total, failed, contents, examples, rows.withheld, rows.gallery.chosen(), account, sample)
 

@@ -27,6 +27,7 @@ from faceloom.curation.audit.page.packing import pack_json
 from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.tracks import TAKEN_DOWN
 from faceloom.shards.dataset import DatasetRecord
 
@@ -120,7 +121,7 @@ def timelines(
     """
     (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
     table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
-    sources = list(_sources(table, taken))
+    sources = list(_sources(table, taken, kept_out(dataset)))
     of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
     pictures = _add_frames(sources[:named] if named else _pictured(sources), clips, say)
@@ -189,7 +190,7 @@ def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
     return found
 
 
-def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:
+def _sources(table: pa.Table, ledger: pa.Table, taken_down: KeptOut) -> Iterator[_Source]:
     """The sources of a ``table`` of stretches, which was made from ``ledger``."""
     starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
     names = ledger.select(["dataset", "source_key", "path"]).take(
@@ -199,8 +200,9 @@ def _sources(table: pa.Table, ledger: pa.Table) -> Iterator[_Source]:
     is_gone = lost_samples(table, ledger)
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
-        note = WITHHELD if is_gone[start:stop].any() else ""
-        yield _Source(paths[first["dataset"], first["source_key"]], table.slice(start, stop - start), note)
+        path = paths[first["dataset"], first["source_key"]]
+        note = WITHHELD if is_gone[start:stop].any() or taken_down.may_show(first | {"path": path}) else ""
+        yield _Source(path, table.slice(start, stop - start), note)
 
 
 def _pictured(sources: Sequence[_Source]) -> list[_Source]:

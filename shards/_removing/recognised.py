@@ -1,0 +1,117 @@
+"""Finds the lanes of the people whom a takedown names, and the lanes that may be theirs."""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, fields
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.shards._format.people import SCHEMA, lane_names, read_people
+from faceloom.shards._format.receipts import KeptOut, key_of
+from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.tracks import TAKEN_DOWN, is_within
+from faceloom.shards._removing.lanes import Lane, by_clip
+from faceloom.shards.dataset import ledger_path
+
+_Flags = npt.NDArray[np.bool_]
+_LANE = [each.name for each in fields(Lane)]
+
+
+@dataclass(frozen=True)
+class Recognised:
+    """The lanes of one dataset that are ``theirs``, and those that are ``doubtful``. ``people`` has all, with their ``name``."""
+
+    people: pa.Table
+    theirs: list[Lane]
+    doubtful: list[Lane]
+
+    @property
+    def going(self) -> list[Lane]:
+        """A doubtful lane without samples goes, too: there is nothing in it for the user to keep."""
+        return [*self.theirs, *(lane for lane in self.doubtful if lane.track is None)]
+
+    @property
+    def keys(self) -> set[str]:
+        """By what :func:`recognise` finds the same lanes again, when no embedding of the people is left."""
+        kinds = ("lane", self.theirs), ("doubtful", self.doubtful)
+        return {key_of(kind, lane.name) for kind, lanes in kinds for lane in lanes}
+
+
+def recognise(
+    roots: Sequence[Path], names: Sequence[str], listed: pa.Array, before: KeptOut
+) -> tuple[list[Recognised], set[str]]:
+    """The lanes in each dataset of the people with these ids or ``names``, and the names that any lane has.
+
+    ``listed`` are the tracks that the user's list gives to them. ``before`` has the keys of earlier takedowns of them.
+    Raises :class:`UserError` if a ``people.parquet`` cannot be read.
+    """
+    wanted = names or before.knows("lane") or before.knows("doubtful")
+    tables = [_people_of(root) if wanted else SCHEMA.empty_table() for root in roots]
+    tables = [table.append_column("name", lane_names(table)) for table in tables]
+    people = pa.concat_tables(tables)
+    by_name = {name: _called(people, name) for name in names}
+    named = np.logical_or.reduce([np.zeros(len(people), bool), *by_name.values()])
+    named |= _sharing(people["person_name"], named)  # a name may have spread to several groups
+    # Another build of the footage may know the same lanes by another id.
+    asked = _sharing(people["name"], named | _among(people["track"], listed))
+    theirs = asked | before.among("lane", people["name"])
+    maybe = _sharing(people["person"], asked) | before.among("doubtful", people["name"])
+    others = people["may_be"].combine_chunks()
+    near = _among(pc.list_flatten(others), people["person"].filter(named).unique())
+    maybe[pc.list_parent_indices(others).to_numpy()[near]] = True
+    maybe = _sharing(people["name"], maybe) & ~theirs
+    ends = np.cumsum([*map(len, tables)])[:-1]
+    found = [
+        Recognised(table, lanes_of(table.filter(own)), lanes_of(table.filter(doubtful)))
+        for table, own, doubtful in zip(tables, np.split(theirs, ends), np.split(maybe, ends), strict=True)
+    ]
+    return found, {name for name, rows in by_name.items() if rows.any()}
+
+
+def lanes_of(people: pa.Table) -> list[Lane]:
+    """The lanes in some rows of :attr:`Recognised.people`, each once."""
+    return list({(row["clip_id"], row["name"]): Lane(**row) for row in people.select(_LANE).to_pylist()}.values())
+
+
+def rows_of(root: Path, lanes: Collection[Lane]) -> set[str]:
+    """The ids of the ledger's rows and tracks that have nothing but these ``lanes``."""
+    return {lane.track for lane in lanes if lane.track} | set(_without_samples(root, lanes))
+
+
+def _without_samples(root: Path, lanes: Collection[Lane]) -> Iterator[str]:
+    """Windows of ``lanes`` that have failed, and clips without a sample in which nobody else is seen."""
+    bare, spans = [lane for lane in lanes if lane.track is None], by_clip(lanes)
+    paths = [path for part in sorted({lane.part for lane in bare}) if (path := ledger_path(root, part)).is_file()]
+    clips = pc.field("clip_id").isin([lane.clip_id for lane in bare])
+    for _, fragment in parquet_sources(paths):
+        with pq.ParquetFile(fragment) as file:
+            rows = file.read(columns=["clip_id", "outcome", "stretches"]).filter(clips).to_pylist()
+        for row in rows:
+            seen = [each for each in row.get("stretches") or () if each["face"] and each["rule"] != TAKEN_DOWN]
+            own = [each for each in seen if is_within(each, spans[row["clip_id"]])]
+            yield from (each["sample"] for each in own if each["sample"])
+            if row["outcome"] != "kept" and len(own) == len(seen):
+                yield row["clip_id"]
+
+
+def _people_of(root: Path) -> pa.Table:
+    return read_people(root, SCHEMA.names).cast(SCHEMA)
+
+
+def _called(people: pa.Table, name: str) -> _Flags:
+    """The lanes of the person with this id, or with this name in any corpus."""
+    known = people["person_name"].unique().drop_null().to_pylist()
+    full = [each for each in known if name in (each, each.partition("/")[2])]
+    return _among(people["person"], pa.array([name])) | _among(people["person_name"], pa.array(full, pa.string()))
+
+
+def _among(values: pa.ChunkedArray, some: pa.Array) -> _Flags:
+    return np.array(pc.is_in(values, some, skip_nulls=True).to_numpy(zero_copy_only=False), bool)
+
+
+def _sharing(values: pa.ChunkedArray, rows: _Flags) -> _Flags:
+    return _among(values, values.filter(rows).unique())
