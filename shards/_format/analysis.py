@@ -228,22 +228,21 @@ class BlockAnalysis:
 
         ``fragment`` has the new bytes of the block's ledger fragment, if it changes. A table that loses all its rows is
         written without any, because a replacement of files cannot delete one. The tables that ``left_of`` names keep what
-        it returns for the rows of each of these clips.
+        it returns for the rows of each clip instead, whether that is one of these or not.
         """
         hashes = dict(self.record.tables)
         for name, file in self._files.items():
             gone = {group for clip_id in clip_ids for group in self._groups.get(clip_id, {}).get(name, ())}
             read = partial(file.read_row_group, use_threads=False)
-            left = {group: left_of[name](read(group)) for group in gone if name in left_of}
-            if all(group in left and left[group].equals(read(group)) for group in gone):
+            groups = range(file.num_row_groups)
+            left = {group: left_of[name](read(group)) for group in groups if name in left_of}
+            if all(rows.equals(read(group)) for group, rows in left.items()) and gone <= left.keys():
                 continue
             buffer = pa.BufferOutputStream()
             with _writer(buffer, file.schema_arrow) as writer:
-                for group in range(file.num_row_groups):
-                    if group not in gone:
-                        writer.write_table(read(group))
-                    elif len(left.get(group, ())):
-                        writer.write_table(left[group])
+                for group in groups:
+                    if len(rows := left.get(group, () if group in gone else read(group))):
+                        writer.write_table(rows)
             hashes[name] = _write_table(out, name, self._part, buffer)
         _write_record(out, self._part, hashes, self.record.ledger if fragment is None else _sha256(fragment))
 

@@ -159,7 +159,7 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
 
 
 def refuse_lanes_put_back(root: Path) -> None:
-    """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. Those without samples may have no row of their own."""
+    """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. One without samples has no row of its own."""
     if (taken_down := kept_out(root)).knows("lane") and taken_down.among("lane", lane_names(read_people(root))).any():
         raise UserError(f"{root} has faces that were taken down; remove them first: faceloom takedown {root}")
 

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -52,12 +52,12 @@ def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) 
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
 
 
-def read_lanes(root: Path) -> Lanes:
-    """All lanes of the complete dataset ``root`` that have an embedding. Raises :class:`UserError` if it is damaged."""
-    blocks = DatasetRecord.load_complete(root).manifest.blocks
+def read_lanes(root: Path, parts: Collection[int] | None = None) -> Lanes:
+    """All lanes with an embedding in ``parts``, or in the complete dataset ``root``. Raises :class:`UserError` for damage."""
+    parts = range(DatasetRecord.load_complete(root).manifest.blocks) if parts is None else parts
     tables, vectors, networks = [LANES.empty_table()], [], set()
     for part in analysed_parts(root):
-        if part >= blocks or EMBEDDINGS_TABLE not in (record := read_record(root, part)).tables:
+        if part not in parts or EMBEDDINGS_TABLE not in (record := read_record(root, part)).tables:
             continue
         stored = pq.ParquetFile(pa.BufferReader(read_table(root, EMBEDDINGS_TABLE, part, record)))
         embedded = stored.read(["clip_id", *EMBEDDING_COLUMNS], use_threads=False)

@@ -1,6 +1,6 @@
 """Brings ``people.parquet`` up to date."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -51,6 +51,13 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
         people = _table(rows, *found, earlier, before)
         write_people(root, people, record.checksum)
     return people
+
+
+def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
+    """The table that follows ``before`` for these committed ``parts`` of a dataset, complete or not. Nothing is written."""
+    lanes = read_lanes(root, parts)
+    found = _grouped(lanes, limit_of(DatasetRecord.load(root).config))
+    return _table(lanes.rows, *found, before.select(["lane_id", "person"]), before)
 
 
 def _grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:

@@ -98,10 +98,10 @@ def prepare_without(root: Path, prepared: Path, clips: ByBlock, lost: LostLanes 
     The export's checksums of these blocks are deleted at once. Without them, a later build only encodes its videos again.
     """
     fragments = file_names(prepared / LEDGER_FOLDER)
-    left_of = {EMBEDDINGS_TABLE: lost.left_of if lost else lambda rows: rows}
+    left_of = {EMBEDDINGS_TABLE: lost.embeddings_left if lost else lambda rows: rows}
     for part in analysed_parts(root):
         new = ledger_path(prepared, part)
-        if part not in clips and new.name not in fragments:
+        if part not in clips and new.name not in fragments and not (lost and part in lost.doubtful_parts):
             continue
         try:
             block = BlockAnalysis(root, part)

@@ -25,10 +25,15 @@ _SAME_S = 0.05
 
 @dataclass(frozen=True)
 class Doubt:
-    """A ``track`` about which the user must decide, and ``why``."""
+    """A ``lane`` with samples about which the user must decide, and ``why``."""
 
-    track: Track
+    lane: Lane
     why: str
+
+    @property
+    def track(self) -> Track:
+        """Its name, time and place."""
+        return track_of_lane(self.lane)
 
 
 def doubts_in(root: Path, found: Recognised, staying: pa.Table, before: KeptOut) -> list[Doubt]:
@@ -41,12 +46,12 @@ def doubts_in(root: Path, found: Recognised, staying: pa.Table, before: KeptOut)
     beside = [*lanes_of(others.filter(before.among("beside", others["track"])))]
     beside += _showing(root, found.theirs, others, staying)
     doubts = {
-        lane.track: Doubt(track_of_lane(lane), why)
+        lane.track: Doubt(lane, why)
         for why, lanes in ((IN_CROP, beside), (MAY_BE, found.doubtful))
         for lane in lanes
         if lane.track in tracks
     }
-    return sorted(doubts.values(), key=lambda each: (each.track.source, each.track.spans, each.track.name))
+    return sorted(doubts.values(), key=lambda each: (each.track.source, each.lane.t0_s, each.lane.lane))
 
 
 def _showing(root: Path, theirs: Sequence[Lane], others: pa.Table, samples: pa.Table) -> Iterator[Lane]:

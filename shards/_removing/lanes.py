@@ -1,15 +1,17 @@
 """Which lanes a dataset loses, and what is then left of a table that has a row for each lane."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.tracks import TAKEN_DOWN, is_within, track_of
+from faceloom.shards._format.tracks import TAKEN_DOWN, Span, is_within, track_of
+from faceloom.shards._people.lanes import lane_id
+
+_READ_ROWS = 8192
 
 
 @dataclass(frozen=True)
@@ -28,31 +30,25 @@ class Lane:
     track: str | None
 
 
-def by_clip(lanes: Iterable[Lane]) -> defaultdict[str, list[Mapping[str, Any]]]:
+def by_clip(lanes: Iterable[Lane]) -> defaultdict[str, list[Span]]:
     """``lanes`` as :func:`is_within` takes them, by the id of their clip."""
-    found: defaultdict[str, list[Mapping[str, Any]]] = defaultdict(list)
+    found: defaultdict[str, list[Span]] = defaultdict(list)
     for lane in lanes:
         found[lane.clip_id].append(vars(lane))
     return found
 
 
-def without_strangers(people: pa.Table) -> pa.Table:
-    """A table of people whose ``may_be`` has only those who still have a lane."""
-    lists, place = people["may_be"].combine_chunks(), people.schema.get_field_index("may_be")
-    ids = pc.list_flatten(lists)
-    stay = pc.is_in(ids, people["person"].unique()).to_numpy(zero_copy_only=False)
-    ends = np.cumsum(np.bincount(pc.list_parent_indices(lists).to_numpy()[stay], minlength=len(people)))
-    lists = pa.ListArray.from_arrays(pa.array(np.append(0, ends), pa.int32()), ids.filter(stay), lists.type)
-    return people.set_column(place, people.schema.field(place), lists)
-
-
 class LostLanes:
-    """The lanes of some ``rows`` of a ledger, and further ``lanes``. Every fragment that changes must go to :meth:`note`."""
+    """The lanes of some ``rows`` of a ledger, and further ``lanes``. Every fragment that changes must go to :meth:`note`.
 
-    def __init__(self, rows: pa.Table, lanes: Iterable[Lane] = ()) -> None:
+    The ``doubtful`` lanes stay, but lose the embedding of their ``stranger``, who may be the person that goes.
+    """
+
+    def __init__(self, rows: pa.Table, lanes: Iterable[Lane] = (), doubtful: Sequence[Lane] = ()) -> None:
         self._gone, self._tracks = set(rows["clip_id"].to_pylist()), set(track_of(rows).to_pylist())
-        self.spans = by_clip(lanes)
+        self.spans, self._doubtful = by_clip(lanes), by_clip(doubtful)
         self._heirs: dict[str, str] = {}
+        self.doubtful_parts = {lane.part for lane in doubtful}
 
     def note(self, fragment: pa.Table, heirs: Mapping[str, str]) -> None:
         """Take the result of :func:`without_tracks`."""
@@ -63,26 +59,34 @@ class LostLanes:
             if blanked := [each for each in row["stretches"] or () if each["rule"] == TAKEN_DOWN]:
                 self.spans[row["clip_id"]] += blanked
 
-    @property
-    def clips(self) -> set[str]:
-        """The clips that may lose a lane."""
-        return self._gone | self.spans.keys()
+    def embeddings_left(self, embeddings: pa.Table) -> pa.Table:
+        """What stays of some rows of that table of the analysis."""
+        if "stranger" in embeddings.column_names:
+            doubtful = [is_within(row, self._doubtful.get(row["clip_id"], ())) for row in _rows(embeddings)]
+            kept = pa.array(np.arange(len(doubtful)), mask=np.array(doubtful, bool))
+            embeddings = _with(embeddings, "stranger", embeddings["stranger"].take(kept))
+        return self._left_of(embeddings)
 
-    def left_of(self, table: pa.Table) -> pa.Table:
-        """The rows of ``table`` that stay. It has ``clip_id``, ``lane``, ``t0_s`` and ``t1_s``, and may have ``track``.
+    def people_left(self, people: pa.Table) -> pa.Table:
+        """What stays of ``people.parquet``. A lane's id follows that of its clip, so that it finds its embedding again."""
+        people = self._left_of(people)
+        moved = pc.is_in(people["clip_id"], pa.array(self._heirs.values(), pa.string())).combine_chunks()
+        lanes = people.filter(moved).select(["clip_id", "lane", "t0_s", "face"]).to_pylist()
+        ids = pa.array([lane_id(**lane) for lane in lanes], pa.string())
+        people = _with(people, "lane_id", pc.replace_with_mask(people["lane_id"].combine_chunks(), moved, ids))
+        lists = people["may_be"].combine_chunks()
+        others = pc.list_flatten(lists)
+        stay = pc.is_in(others, people["person"].unique()).to_numpy(zero_copy_only=False)
+        ends = np.cumsum(np.bincount(pc.list_parent_indices(lists).to_numpy()[stay], minlength=len(people)))
+        offsets = pa.array(np.append(0, ends), pa.int32())
+        return _with(people, "may_be", pa.ListArray.from_arrays(offsets, others.filter(stay), lists.type))
 
-        Where the ledger now knows a clip by another id, so do they.
-        """
-        concerned = pc.is_in(table["clip_id"], pa.array(self.clips, pa.string()))
-        if "track" in table.column_names:
-            concerned = pc.or_(concerned, pc.is_in(table["track"], pa.array(self._tracks, pa.string())))
-        read = [name for name in ("clip_id", "lane", "t0_s", "t1_s", "track") if name in table.column_names]
-        now = pa.array(map(self._clip_of, table.select(read).filter(concerned).to_pylist()), pa.string())
-        ids = pc.replace_with_mask(table["clip_id"].combine_chunks(), concerned.combine_chunks(), now)
-        table, place = table.filter(pc.is_valid(ids)), table.schema.get_field_index("clip_id")
-        return table.set_column(place, table.schema.field(place), ids.drop_null())
+    def _left_of(self, table: pa.Table) -> pa.Table:
+        """The rows that stay. Where the ledger now knows a clip by another id, so do they."""
+        ids = pa.array(map(self._clip_of, _rows(table)), pa.string(), size=len(table))
+        return _with(table.filter(pc.is_valid(ids)), "clip_id", ids.drop_null())
 
-    def _clip_of(self, lane: Mapping[str, Any]) -> str | None:
+    def _clip_of(self, lane: Span) -> str | None:
         """None if ``lane`` goes."""
         clip: str = lane["clip_id"]
         if is_within(lane, self.spans.get(clip, ())):
@@ -90,3 +94,12 @@ class LostLanes:
         # A repacked dataset has no heirs: its other tracks stay without the clip's own row.
         goes = lane["track"] in self._tracks if lane.get("track") else clip in self._gone and clip not in self._heirs
         return None if goes else self._heirs.get(clip, clip)
+
+
+def _rows(table: pa.Table) -> Iterator[Span]:
+    read = [name for name in ("clip_id", "lane", "t0_s", "t1_s", "track") if name in table.column_names]
+    return (row for batch in table.select(read).to_batches(_READ_ROWS) for row in batch.to_pylist())
+
+
+def _with(table: pa.Table, name: str, column: pa.Array | pa.ChunkedArray) -> pa.Table:
+    return table.set_column(table.schema.get_field_index(name), table.schema.field(name), column)

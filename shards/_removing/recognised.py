@@ -10,12 +10,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.people import SCHEMA, lane_names, read_people
+from faceloom.shards._format.analysis import AnalysisError, analysed_parts, read_record, read_table
+from faceloom.shards._format.people import EMBEDDINGS_TABLE, SCHEMA, lane_names, read_people
 from faceloom.shards._format.receipts import KeptOut, key_of
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import TAKEN_DOWN, is_within
+from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._removing.lanes import Lane, by_clip
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards.dataset import DatasetRecord, ledger_path
 
 _Flags = npt.NDArray[np.bool_]
 _LANE = [each.name for each in fields(Lane)]
@@ -23,7 +25,7 @@ _LANE = [each.name for each in fields(Lane)]
 
 @dataclass(frozen=True)
 class Recognised:
-    """The lanes of one dataset that are ``theirs``, and those that are ``doubtful``. ``people`` has all, with their ``name``."""
+    """The lanes of one dataset that are ``theirs`` or ``doubtful``. ``people`` has all lanes, each with its ``name``."""
 
     people: pa.Table
     theirs: list[Lane]
@@ -72,6 +74,11 @@ def recognise(
     return found, {name for name, rows in by_name.items() if rows.any()}
 
 
+def finds_people(record: DatasetRecord) -> bool:
+    """Whether the dataset's faces have embeddings, or had them before a repack."""
+    return bool(record.config.get("people", {}).get("find"))
+
+
 def lanes_of(people: pa.Table) -> list[Lane]:
     """The lanes in some rows of :attr:`Recognised.people`, each once."""
     return list({(row["clip_id"], row["name"]): Lane(**row) for row in people.select(_LANE).to_pylist()}.values())
@@ -99,7 +106,23 @@ def _without_samples(root: Path, lanes: Collection[Lane]) -> Iterator[str]:
 
 
 def _people_of(root: Path) -> pa.Table:
-    return read_people(root, SCHEMA.names).cast(SCHEMA)
+    """The rows of ``people.parquet``. If that is out of date, those of a new grouping follow, so both views count."""
+    record, stored = DatasetRecord.load(root), read_people(root)
+    is_current = base_of(stored) == record.checksum and record.in_work(root) is record
+    tables = [stored]
+    if finds_people(record) and not record.repacked and not is_current:
+        from faceloom.shards._people.run import people_in  # imports SciPy
+
+        tables.append(people_in(root, {part for part in analysed_parts(root) if _has_embeddings(root, part)}, stored))
+    return pa.concat_tables(table.select(SCHEMA.names).cast(SCHEMA) for table in tables)
+
+
+def _has_embeddings(root: Path, part: int) -> bool:
+    try:
+        record = read_record(root, part)
+        return EMBEDDINGS_TABLE in record.tables and bool(read_table(root, EMBEDDINGS_TABLE, part, record))
+    except AnalysisError:  # damage must not stop a takedown, which deletes such a block's analysis
+        return False
 
 
 def _called(people: pa.Table, name: str) -> _Flags:

@@ -35,7 +35,7 @@ from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_tracks
 from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
-from faceloom.shards._removing.lanes import Lane, LostLanes, without_strangers
+from faceloom.shards._removing.lanes import Lane, LostLanes
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -60,12 +60,17 @@ _TABLE = re.compile(r"part-\d+\.parquet")
 
 
 def remove_clips(
-    root: Path, rows: pa.Table, receipt: Receipt, analysed: ByBlock | None = None, lanes: Sequence[Lane] = ()
+    root: Path,
+    rows: pa.Table,
+    receipt: Receipt,
+    analysed: ByBlock | None = None,
+    lanes: Sequence[Lane] = (),
+    doubtful: Sequence[Lane] = (),
 ) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
     ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
-    ``lanes`` go, too; the samples of any that has some must be among ``rows``.
+    ``lanes`` go, too; the samples of any that has some must be among ``rows``. :class:`LostLanes` explains ``doubtful``.
     ``analysed`` are further clips that lose their stored analysis.
     No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
 
@@ -73,7 +78,7 @@ def remove_clips(
     """
     _remove_uncommitted(root)
     with _explained(root):
-        return _Removal(root, rows, lanes).carry_out(receipt, analysed or {})
+        return _Removal(root, rows, lanes, doubtful).carry_out(receipt, analysed or {})
 
 
 def remove_analysed(root: Path, analysed: ByBlock, receipt: Receipt) -> Receipt:
@@ -173,9 +178,9 @@ class _Changed:
 class _Removal:
     """The removal of some rows from one dataset."""
 
-    def __init__(self, root: Path, rows: pa.Table, lanes: Sequence[Lane]) -> None:
+    def __init__(self, root: Path, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
         self._root, self._next = root, root / NEXT_FOLDER
-        self._rows, self._lost = rows, LostLanes(rows, lanes)
+        self._rows, self._lost = rows, LostLanes(rows, lanes, doubtful)
         self._clips = clips_by_block(rows)
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)
@@ -305,8 +310,8 @@ class _Removal:
     def _write_people(self) -> None:
         """Prepare ``people.parquet`` without the lost lanes. Everybody else keeps their id."""
         before = read_people(self._root)
-        if not (after := self._lost.left_of(before)).equals(before):
-            write_people(self._next, without_strangers(after))
+        if not (after := self._lost.people_left(before)).equals(before):
+            write_people(self._next, after)
 
     def _write_beside(self) -> None:
         """Prepare every table ``FOLDER/part-NNNNN.parquet`` that has a ``clip_id``, such as captions, without these clips."""

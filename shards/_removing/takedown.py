@@ -45,10 +45,10 @@ from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
-from faceloom.shards._removing.doubts import IN_CROP, Doubt, doubts_in
+from faceloom.shards._removing.doubts import IN_CROP, MAY_BE, Doubt, doubts_in
 from faceloom.shards._removing.lanes import Lane
 from faceloom.shards._removing.people_shown import Track, track_of_lane, tracks_in
-from faceloom.shards._removing.recognised import Recognised, recognise, rows_of
+from faceloom.shards._removing.recognised import Recognised, finds_people, recognise, rows_of
 from faceloom.shards._removing.removal import remove_analysed, remove_clips, remove_strays, rename_groups
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.relations import SCHEMA as RELATIONS
@@ -248,7 +248,7 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
             )
         of_tracks = "clip_id, track, " if request.tracks else ""
         query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
-        ids = f", or faceloom people {roots[0]}" if len(people[0].people) else ""
+        ids = f", or faceloom people {roots[0]}" if request.persons and finds_people(records[0]) else ""
         raise UserError(
             f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
             f'{roots[0]} "{query}"{ids}'
@@ -262,7 +262,7 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
     keys = chosen.keys(request) | {key for receipt in done for key in receipt.keys}
     keys = keys.union(*(each.keys for each in people))
-    staying, with_people = chosen.staying(), bool(request.persons) and any(len(each.people) for each in people)
+    staying, with_people = chosen.staying(), bool(request.persons) and any(map(finds_people, records))
     found = []
     for number, root in enumerate(roots):
         own = pc.field("root") == number
@@ -326,7 +326,8 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         )
         remove_strays(each.root)
         if each.changes:
-            receipt = remove_clips(each.root, each.rows, receipt, each.analysed, each.lanes)
+            doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
+            receipt = remove_clips(each.root, each.rows, receipt, each.analysed, each.lanes, doubtful)
         elif each.analysed:
             receipt = remove_analysed(each.root, each.analysed, receipt)
         elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
