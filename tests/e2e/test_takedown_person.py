@@ -1,0 +1,157 @@
+"""A woman is taken out of three videos by her face.
+
+She is filmed in colour and the man beside her in grey, so that a picture of her is told from one of him without a network.
+"""
+
+import base64
+import io
+import re
+import tarfile
+import zlib
+from contextlib import suppress
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+import pytest
+
+from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.ledger import read_ledger
+from tests import fetched
+from tests.e2e.command import BARE, SMALL_FACES
+from tests.e2e.test_takedown import command, sets, traces  # noqa: F401
+
+pytestmark = pytest.mark.e2e
+
+FPS, FRAMES, SIZE = 24, 84, (320, 240)
+CHEAP = (
+    *BARE,
+    *sets(*SMALL_FACES, "sample_video.preset=ultrafast", "run.face.workers=1", "run.flow.workers=1"),
+    *sets("run.block_clips=2", "copies.keep=all"),
+)
+
+
+def film(folder, man):
+    """She is alone, then beside him, and then frozen after him, which gives no sample of her."""
+    woman = [
+        cv2.resize(frame[:, 160:], SIZE, interpolation=cv2.INTER_AREA) for frame in fetched.frames("demo/woman.mp4")
+    ]
+    him = np.stack([cv2.resize(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY), SIZE) for frame in man])[..., None].repeat(
+        3, -1
+    )
+    videos = {
+        "alone": np.stack(woman[240:][:FRAMES]),
+        "beside": np.concatenate([woman[290:][:FRAMES], him[:FRAMES]], axis=2),
+        "after": np.concatenate([him[::-1][:FRAMES], [woman[260]] * FRAMES]),
+    }
+    folder.mkdir()
+    for name, frames in videos.items():
+        (folder / f"{name}.mp4").write_bytes(encode_sample(frames, FPS, None, SampleVideoConfig()))
+    return folder
+
+
+def contents(path):
+    """The bytes of a file, and of all that is packed in it."""
+    yield (data := path.read_bytes())
+    if path.suffix == ".tar":
+        with tarfile.open(path) as tar:
+            yield from (tar.extractfile(member).read() for member in tar)
+    elif path.suffix == ".parquet":
+        for column in pq.read_table(path).columns:
+            values = pc.list_flatten(column) if pa.types.is_list(column.type) else column
+            yield from (buffer.to_pybytes() for buffer in values.combine_chunks().buffers() if buffer)
+    elif path.suffix == ".html":
+        for text in re.findall(rb'"([A-Za-z0-9+/]{40,}={0,2})"', data):
+            with suppress(ValueError, zlib.error):
+                yield (packed := base64.b64decode(text))
+                yield zlib.decompress(packed)
+
+
+def holders(folder, has):
+    """The files in which ``has`` finds something."""
+    files = filter(Path.is_file, folder.rglob("*"))
+    return {path.relative_to(folder).as_posix() for path in files if any(map(has, contents(path)))}
+
+
+def with_embedding(folder, embeddings):
+    """The files with the beginning of one of ``embeddings``, in any precision or as text."""
+    binary = [np.array(each[:8], kind).tobytes() for each in embeddings for kind in ("<f2", "<f4", "<f8")]
+    written = [
+        re.compile(r"\d*,\s*".join(re.escape(f"{x:.9f}"[:-7]) for x in each[:6]).encode()) for each in embeddings
+    ]
+    return holders(folder, lambda data: any(each in data for each in binary) or any(r.search(data) for r in written))
+
+
+def shows_her(data):
+    """Whether ``data`` is an image or a video with a patch in the colour of skin."""
+    if data[4:8] == b"ftyp":
+        with av.open(io.BytesIO(data)) as video:
+            frames = [frame.to_ndarray(format="bgr24") for frame in video.decode(video=0)]
+    elif data.startswith((b"\xff\xd8\xff", b"\x89PNG")):
+        frames = [cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR)]
+    else:
+        return False
+    for frame in frames[::6]:
+        blue, green, red = np.moveaxis(frame.astype(int), 2, 0)
+        skin = (red > green + 12) & (red < green + 70) & (green > blue - 4) & (green < blue + 30)
+        if cv2.erode(skin.astype(np.uint8), np.ones((7, 7))).any():  # drawn landmarks are thinner
+            return True
+    return False
+
+
+def rows(path):
+    return pq.read_table(path).to_pylist()
+
+
+def test_she_goes_from_three_videos_and_he_stays_who_he_was(tmp_path, man, command):  # noqa: F811
+    out, dataset = tmp_path / "out", tmp_path / "out/dataset"
+    build = ("build", film(tmp_path / "footage", man), "--out", out, "--for", "folder", "--frames", 49, *CHEAP)
+    command(*build)
+
+    lanes = rows(dataset / "people.parquet")
+    (her,) = {lane["person"] for lane in lanes if lane["source_key"] == "alone.mp4"}
+    hers, his = ([lane for lane in lanes if (lane["person"] == her) == is_her] for is_her in (True, False))
+    assert sorted((lane["source_key"], bool(lane["track"])) for lane in hers) == [
+        ("after.mp4", False),
+        ("alone.mp4", True),
+        ("beside.mp4", True),
+    ]
+    assert sorted(lane["source_key"] for lane in his if lane["track"]) == ["after.mp4", "beside.mp4"]
+    assert len({lane["person"] for lane in his}) == 1
+    ledger = read_ledger(dataset).to_pylist()
+    her_samples, his_samples = (
+        {row["clip_id"] for row in ledger if row["track"] and row["track"] in {lane["track"] for lane in own}}
+        for own in (hers, his)
+    )
+    stored = {
+        (row["clip_id"], row["lane"], row["t0_s"]): row["embedding"] for row in rows(dataset / "analysis/embeddings")
+    }
+    her_embeddings, his_embeddings = (
+        [stored[lane["clip_id"], lane["lane"], lane["t0_s"]] for lane in own] for own in (hers, his)
+    )
+    tables = {f"dataset/analysis/embeddings/part-0000{part}.parquet" for part in (0, 1)}
+    assert with_embedding(out, stored.values()) == tables
+    pictured = holders(out, shows_her)
+    assert {"audit.html", "dataset/shards/part-00000.base.tar"} <= pictured
+    assert {Path(name).stem for name in pictured if name.endswith(".png") and "export/" in name} == her_samples
+
+    command("takedown", dataset, "--person", her)
+    assert holders(out, shows_her) == with_embedding(out, her_embeddings) == set()
+    assert with_embedding(out, his_embeddings) == tables
+    command(*build)
+
+    assert holders(out, shows_her) == with_embedding(out, her_embeddings) == set()
+    assert traces(out, [her, *her_samples]) == set()
+    assert with_embedding(out, his_embeddings) == tables
+    assert set(read_ledger(dataset)["clip_id"].to_pylist()) == his_samples
+    assert {(lane["track"], lane["person"]) for lane in rows(dataset / "people.parquet")} == {
+        (lane["track"], lane["person"]) for lane in his
+    }
+    for kind in ("mp4", "png"):
+        assert {path.stem for path in out.glob(f"export/**/*.{kind}")} == his_samples
+    assert "audit.html" in holders(out, lambda data: data.startswith(b"\xff\xd8\xff"))
+    command("verify", dataset)
