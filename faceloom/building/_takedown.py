@@ -20,8 +20,10 @@ from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
+from faceloom.storage.overwriting import begins_with
 
 _READ_CLIPS = 4096
+_is_sheet = begins_with(rb"\x89PNG.*tEXtSoftware\x00faceloom people")
 
 
 @dataclass(frozen=True)
@@ -32,6 +34,8 @@ class Beside:
     manifest: Path | None = None
     audit: Path | None = None
     export: Path | None = None
+    sheet: Path | None = None
+    """The faces among which ``build --person`` could not decide."""
 
     @classmethod
     def of(cls, dataset: Path) -> "Beside":
@@ -46,13 +50,14 @@ class Beside:
                     built.manifest if built.manifest.is_file() and is_manifest(built.manifest) else None,
                     built.audit if built.audit.is_file() and is_page_of(built.audit, root.name, record) else None,
                     built.export if _is_export_of(built.export, record) else None,
+                    sheet if (sheet := root.parent / "people.png").is_file() and _is_sheet(sheet) else None,
                 )
         return cls(dataset)
 
     @property
     def paths(self) -> list[Path]:
         """Those that there are."""
-        return [path for path in (self.manifest, self.audit, self.export) if path is not None]
+        return [path for path in (self.manifest, self.audit, self.export, self.sheet) if path is not None]
 
     def reserved(self) -> AbstractContextManager[object]:
         """Keeps runs away from the export. Entering raises :class:`UserError` if one is at work."""
@@ -67,6 +72,9 @@ class Beside:
             if self.audit is not None and (changed or self._is_outdated(self.audit)):
                 self.audit.unlink()
                 yield f"{self.audit}: deleted; `faceloom build` or `faceloom audit` writes it again"
+            if self.sheet is not None and (changed or self._is_outdated(self.sheet)):
+                self.sheet.unlink()
+                yield f"{self.sheet}: deleted"
             if self.export is not None and (clips := follow_takedowns(self.dataset, self.export)):
                 rest = (
                     "" if read_record(self.export).complete else "; run the command that made it again to complete it"

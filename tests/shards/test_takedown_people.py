@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from PIL import Image, PngImagePlugin
 
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
@@ -210,6 +211,14 @@ def test_tracks_without_an_embedding_are_named_and_damage_stops_nothing(tmp_path
     assert (code, embedded(root) & HERS) == (0, set())
     assert "not searched for in 2 tracks without an embedding, in carl.mp4 and 1 other source" in told
     assert f"or faceloom people {root}" in run("takedown", root, "--person", "pxxxxxx")[2].replace("\n", "")
+
+
+@pytest.mark.parametrize("software", ["faceloom people", "a camera"])
+def test_the_picture_of_a_close_match_goes_only_if_it_is_ours(root, run, software):
+    (mark := PngImagePlugin.PngInfo()).add_text("Software", software)
+    Image.new("RGB", (8, 8)).save(sheet := root.with_name("people.png"), pnginfo=mark)
+    assert run("takedown", root, "--person", "anna")[0] == 0
+    assert sheet.exists() == (software == "a camera")
 
 
 def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path):
