@@ -21,15 +21,18 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.host._plural import counted
 from faceloom.shards._format.captions import Caption, read_captions, write_captions
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures, read_values, write_parts
+from faceloom.shards._format.people_of_samples import carry_people, has_people
 from faceloom.shards._format.receipts import kept_out, read_receipts, write_receipt
 from faceloom.shards._format.signatures import copy_signatures
 from faceloom.shards._format.storage import make_folder, move_folder, parquet_source
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_stretches
 from faceloom.shards._format.worse_copies import carry_over
+from faceloom.shards._matching.sides import sides_of
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import selection_of
@@ -46,7 +49,8 @@ from faceloom.shards.schema import BASE_LAYER
 class Repacked:
     """The result of a repack. ``left_out`` are the layers and measures that were left out because they are not complete.
 
-    ``held_out`` is the dataset of held-out people, if there is one. ``notes`` tell what caps and ``take`` have selected.
+    ``held_out`` is the dataset of held-out people, if there is one. ``notes`` tell what caps and ``take`` have selected,
+    and what is doubtful about the split.
     """
 
     samples: int
@@ -90,10 +94,10 @@ def repack(
     the clips that meet ``where``, by ``seed`` and before any are held out; see ``docs/guides/composition.md``.
 
     ``hold_out_people`` is about the share of the samples that go to a second dataset, ``OUT-held-out``. The two share no
-    person, source or copy, as far as ``faceloom copies`` could tell.
+    person and no copy. Without ``people.parquet``, they share no source either, as far as ``faceloom copies`` could tell.
 
     Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
-    selected. Also if copies and people are asked for, and ``faceloom copies`` has not looked for them.
+    selected. Also if copies or people are asked for, and nobody has looked for them.
     """
     selection = selection_of(max_per_person, max_per_source, take, seed)
     record, layers = open_source(dataset, out)
@@ -119,8 +123,8 @@ def repack(
             _refuse_existing(beside)
             unfinished[beside] = building.enter_context(_built(dataset, beside))
             origin["hold_out_people"] = hold_out_people
-            rows = _related(loaded[0]).take(pa.array(order))
-            held, groups = hold_out(rows["person_group"], hold_out_people, shuffle or 0)
+            held, groups, doubts = _held_out(loaded[0], order, hold_out_people, shuffle or 0)
+            notes += doubts
             chosen = {out: order[~held], beside: order[held]}
             held_out = HeldOutPeople(beside, int(np.count_nonzero(held)), groups)
         for path, numbers in chosen.items():
@@ -188,7 +192,7 @@ def rewrite(dataset: Path, out: Path, ledger: pa.Table, config: Mapping[str, Any
         before = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
         origin = {"base": record.checksum} | before
         rewritten = record.model_copy(update={"config": {**config, "redecided_from": origin}})
-        _write(unfinished, rewritten, [(base, of_base), *((layer, of_layers) for layer in others)])
+        _write(unfinished, rewritten, [(base, of_base), *((layer, of_layers) for layer in others)], all_lanes=True)
     return _repacked(int(np.count_nonzero(kept)), len(of_base), (base, *others), layers)
 
 
@@ -289,18 +293,39 @@ def _select(base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
     return np.flatnonzero(chosen)
 
 
-def _related(base: StoredLayer) -> pa.Table:
-    """The rows with their copies and people. Raises :class:`UserError` if ``faceloom copies`` has not looked for them."""
+def _held_out(
+    base: StoredLayer, order: npt.NDArray[np.int64], share: float, seed: int
+) -> tuple[npt.NDArray[np.bool_], int, tuple[str, ...]]:
+    """:func:`hold_out` for the rows ``order``, and notes. Raises :class:`UserError` if people and copies are not known."""
     assert isinstance(base.record, DatasetRecord)
-    return related(base.rows, read_relations(base.root, base.record))
+    rows = base.rows.take(pa.array(order))
+    if not has_people(base.root):
+        return *hold_out(related(rows, read_relations(base.root, base.record))["person_group"], share, seed), ()
+    sides = sides_of(base.root, rows, share)
+    used = sides.group[sides.chosen]  # training would skip the others
+    if len(np.unique(used)) < 2:
+        raise UserError(
+            "the selected samples show only one person whom training would use, so nobody can be held out; select more, "
+            f"or see who is there: faceloom shards composition {base.root}"
+        )
+    among_used, groups = hold_out(pa.chunked_array([used]), share, seed)
+    held = np.isin(sides.group, used[among_used])
+    if not (doubts := sides.doubts_across(held)):
+        return held, groups, ()
+    pairs = counted(doubts, "pair of people who may be one is", "pairs of people who may be one are")
+    return held, groups, (f"note: {pairs} split, or too little could be held out; compare them on the audit page",)
 
 
 def _write(
-    out: Path, record: DatasetRecord, layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]]
+    out: Path,
+    record: DatasetRecord,
+    layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]],
+    all_lanes: bool = False,
 ) -> None:
     """Write the new dataset, with ``dataset.json`` last.
 
-    ``layers`` has the numbers of the rows in each part of each layer, with the base first.
+    ``layers`` has the numbers of the rows in each part of each layer, with the base first. With ``all_lanes``, the people
+    of lanes without a sample come along, too.
     """
 
     def write_layer(layer: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], run: str) -> dict[str, Any]:
@@ -322,6 +347,8 @@ def _write(
     for part, numbers in enumerate(base_parts):
         part_of[numbers] = part
     carry_over(base.root, out, pa.table({"clip_id": base.rows["clip_id"], "part": part_of}).filter(with_sample))
+    tracks = pa.table({"track": track_of(base.rows), "part": part_of}).filter(with_sample)
+    carry_people(base.root, out, tracks, all_lanes=all_lanes)
     for receipt in read_receipts(base.root):
         write_receipt(out, receipt)
     written = record.model_copy(update=write_layer(base, base_parts, record.config_fingerprint) | {"continues": ()})

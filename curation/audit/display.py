@@ -156,13 +156,15 @@ def _stretches_table(story: Story, config: CurationConfig | None) -> Table:
     table = Table(title="stretches", title_justify="left")
     for column in ("from", "to", "lane"):
         table.add_column(column, justify="right", no_wrap=True)
-    for column in ("outcome", "sample or reason"):
+    who = ["person"] if "person" in story.stretches[0] else []
+    for column in (*who, "outcome", "sample or reason"):
         table.add_column(column, overflow="fold")
     for each in story.stretches:
         said = [each["sample"], reason(each, config) if each["outcome"] != "kept" else None]
         said.append("its place in the clip is a guess" if each["estimated"] else None)
         table.add_row(
             *(clock(each["t0_s"]), clock(each["t1_s"]), _plain(each["lane"])),
+            *(Text(each["person_name"] or each[name] or "") for name in who),
             Text(_words((each["outcome"], each["rule"] or ""))),
             Text(": ".join(filter(None, said))),
             style="bold" if each["sample"] == story.clip["clip_id"] else None,
@@ -176,7 +178,10 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "source", f"{clip['source_key']} of {clip['dataset']}"
     yield "file", clip["path"]
     yield "span", span(clip)
+    if clip.get("person"):
+        yield "person", clip["person"] + (f" (may also be {', '.join(clip['may_be'])})" if clip["may_be"] else "")
     for name in (
+        "person_name",
         "person_id",
         "may_show",
         "box",

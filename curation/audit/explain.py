@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.dataset as ds
 
+from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import first_windows, unplaced, window_frames
 from faceloom.curation._time.table import COLUMNS, stretch_table
 from faceloom.curation.audit.views import views
@@ -19,6 +20,7 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._format.worse_copies import left_out, read_copies
 from faceloom.shards.dataset import DatasetRecord, tar_path
@@ -103,7 +105,7 @@ def explain(dataset: Path, clip: str) -> Story:
     worse = left_out(read_copies(dataset))
     worse = worse.filter(pc.is_in(worse["clip_id"], pa.array([each["clip_id"] for each in (row, *windows)])))
     return Story(
-        clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window")},
+        clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window")} | _person(dataset, row),
         outcome={name: row[name] for name in _OUTCOME},
         part=part,
         rules=tuple(_asked(statistics, config)),
@@ -156,6 +158,13 @@ def _row(ledger: ds.Dataset, dataset: Path, clip: str) -> tuple[dict[str, Any], 
     return found[0], found[0]["part"]
 
 
+def _person(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
+    """What ``people.parquet`` says of the track of ``row``; nothing if it does not have it."""
+    track = pa.array([row.get("track") or row.get("of_clip") or row["clip_id"]])
+    lanes = lanes_with(dataset, "track", track, ["person", "person_name", "may_be"]).to_pylist()
+    return dict(lanes[0]) if lanes else {}
+
+
 def _asked(statistics: Mapping[str, float], config: CurationConfig) -> list[Asked]:
     answers = []
     for rule in rules_under(config):
@@ -194,8 +203,10 @@ def _other_windows(ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str,
 
 def _stretches(dataset: Path, frames: int, ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str, Any]]:
     clip = row["of_clip"] or row["clip_id"]
-    rows = ledger.to_table(columns=COLUMNS, filter=(pc.field("clip_id") == clip) | (pc.field("of_clip") == clip))
+    of_clip = (pc.field("clip_id") == clip) | (pc.field("of_clip") == clip)
+    rows = ledger.to_table(columns=[*COLUMNS, "track"], filter=of_clip)
     table = stretch_table(rows, frames, first_windows(dataset, row["part"], rows, unplaced(rows), frames))
+    table = with_persons(dataset, table, rows)
     return list(table.drop_columns(["dataset", "source_key", "clip_id", "seconds", "person_seconds"]).to_pylist())
 
 

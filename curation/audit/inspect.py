@@ -10,6 +10,7 @@ from typing import Any
 
 import cv2
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._features.flow import CELL, STRIDE
@@ -40,7 +41,10 @@ from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._format.people import COLUMNS, read_people, with_people
+from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._reading.motion_weight import motion_weight
+from faceloom.shards._selecting.traits import ledger_fragments
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.overwriting import refuse_foreign
@@ -105,14 +109,25 @@ def _write_kept(dataset: Path, out: Path, clip: str | None, by_source: bool) -> 
     else:
         for clip_id in kept:
             refuse_foreign(out / f"{clip_id}.png", is_sheet)
+    people = _people(dataset, kept)
     try:
         for sample in kept_samples(dataset, clip):
             clip_id = sample["meta.json"]["clip_id"]
             path = free_path(out, names[clip_id], clip_id) if by_source else out / f"{clip_id}.png"
-            write_sheet(path, draw_sheet(sample), clip_id)
+            write_sheet(path, draw_sheet(sample | {"meta.json": sample["meta.json"] | people.get(clip_id, {})}), clip_id)
             yield path
     except OSError as error:
         raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None
+
+
+def _people(dataset: Path, samples: set[str]) -> dict[str, dict[str, Any]]:
+    """``person`` and ``person_name`` by clip id, if the dataset knows its people."""
+    if not has_people(dataset):
+        return {}
+    rows = pa.concat_tables(ledger_fragments(dataset, ["clip_id", "of_clip", "track"]), promote_options="default")
+    rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(samples, pa.string())))
+    rows = with_people(rows, read_people(dataset, ["track", *COLUMNS]))
+    return {row.pop("clip_id"): row for row in rows.select(["clip_id", *COLUMNS]).to_pylist()}
 
 
 def draw_sheet(sample: Mapping[str, Any]) -> Picture:
@@ -160,8 +175,9 @@ def _heading(meta: Mapping[str, Any]) -> Sequence[str]:
     x, y, w, h = meta["crop_xywh"]
     x0, x1 = meta["valid_x0x1"]
     bars = "" if (x0, x1) == (0, WIDTH) else f", content in columns {x0} to {x1}"
+    person = ", ".join(filter(None, [meta["person_id"] or meta.get("person_name"), meta.get("person")]))
     return (
-        f"licence {meta['licence']}   person {meta['person_id'] or 'unknown'}   "
+        f"licence {meta['licence']}   person {person or 'unknown'}   "
         f"{meta['n_valid']} of {FRAMES} frames are from the clip, at {meta['fps']:.4g} fps",
         f"crop {w:g} × {h:g} at ({x:g}, {y:g}) of {meta['source_wh'][0]} × {meta['source_wh'][1]} px, "
         f"{meta['crop_mode']}{bars}",

@@ -25,7 +25,9 @@ from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.curation.audit.views import _dataset, joined, views
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import guarded
-from faceloom.shards._format.measures import usable_measures
+from faceloom.shards._format import people
+from faceloom.shards._format.measures import mentions, usable_measures
+from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
@@ -54,15 +56,20 @@ class Answer:
 def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
     """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry``, ``copies`` and ``manifest``.
 
-    :func:`faceloom.curation.audit.views.views` describes them. Raises :class:`UserError` if the query is not one SELECT or
-    fails, or if ``manifest`` does not belong to the dataset.
+    :func:`faceloom.curation.audit.views.views` describes them. A dataset that knows its people also has ``people``.
+    Raises :class:`UserError` if the query is not one SELECT or fails, or if ``manifest`` does not belong to the dataset.
     """
     tables = views(dataset, manifest)
     if "copies" in query.lower():
         tables["copies"] = ds.dataset(read_copies(dataset))
+    unknown = ""
+    if has_people(dataset):
+        tables["people"] = _dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
+    elif mentions(query, ["people", *people.COLUMNS]):
+        unknown = f"\npeople, person and person_name exist once the people are known; run: faceloom people {dataset}"
     with (
         _stretches(dataset, query) as stretches,
-        closed_database(*_with_measures(dataset, *joined(dataset, tables | stretches), query)) as connection,
+        closed_database(*_with_people(*_with_measures(dataset, *joined(dataset, tables | stretches), query))) as connection,
     ):
         try:
             statements = connection.extract_statements(query)
@@ -73,9 +80,9 @@ def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
             return Answer(names, tuple(found.fetchall()))
         except duckdb.CatalogException as error:
             hint = "" if "manifest" in tables else "; manifest needs --manifest FILE"
-            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches{hint}") from None
+            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches{hint}{unknown}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
-            raise UserError(f"the query failed: {error}") from None
+            raise UserError(f"the query failed: {error}{unknown}") from None
 
 
 @contextmanager
@@ -116,6 +123,21 @@ def _with_measures(
     if hidden:
         before = f"(SELECT * EXCLUDE ({hidden}) FROM {before})"  # noqa: S608
     return tables, selects | {"ledger": f"SELECT * FROM {before}{joins}"}  # noqa: S608
+
+
+def _with_people(tables: dict[str, Any], selects: dict[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
+    """The same tables and views, but ``ledger`` also has the columns of ``people``, unless the user has such columns."""
+    if "people" not in tables:
+        return tables, selects
+    if "ledger" in tables:
+        tables["fragments"] = tables.pop("ledger")
+    own = {n for name in tables if name.startswith(("fragments", "measure_")) for n in tables[name].schema.names}
+    columns = "".join(f", p.{name}" for name in people.COLUMNS if name not in own)
+    before = f"({selects['ledger']})" if "ledger" in selects else "fragments"
+    # Under another name, because a query may call something of its own `people`.
+    join = "LEFT JOIN people_of_lanes p ON p.track = coalesce(l.track, l.of_clip, l.clip_id)"
+    select = f"SELECT l.*{columns} FROM {before} l {join}"  # noqa: S608
+    return tables | {"people_of_lanes": tables["people"]}, selects | {"ledger": select}
 
 
 def _json_value(value: object) -> object:

@@ -137,8 +137,8 @@ def shards_repack(
             metavar="SHARE",
             min=0,
             max=0.5,
-            help="Write about this share of the samples to NEW-held-out instead, so that the two share no person, source or "
-            "copy. Run `faceloom copies` first.",
+            help="Write about this share of the samples to NEW-held-out instead, so that the two share no person and no "
+            "copy. If the dataset does not know its people, run `faceloom copies` first.",
         ),
     ] = None,
     max_per_person: MaxPerPerson = None,

@@ -20,7 +20,10 @@ import pyarrow.parquet as pq
 import yaml
 
 from faceloom.errors import UserError
+from faceloom.host._plural import counted as in_words
+from faceloom.shards._format.people import read_people
 from faceloom.shards._format.storage import make_folder, parquet_sources, read_bytes, write_atomic
+from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
@@ -132,6 +135,7 @@ def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
         most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
+    yield from _people(root, record)
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -180,6 +184,24 @@ def _downloads(root: Path, record: DatasetRecord) -> Counter[tuple[str, str]]:
                 with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
                     found[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += 1
     return found
+
+
+def _people(root: Path, record: DatasetRecord) -> Iterator[str]:
+    """How many people the samples show, without a name or an id; nothing if the dataset does not know them."""
+    if not len(people := read_people(root, ["track", "person"])):
+        return
+    tracks = []
+    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
+        with pq.ParquetFile(source) as file:
+            table = file.read(columns=["clip_id", "of_clip", "track", "outcome"])
+        tracks.append(track_of(table.filter(pc.equal(table["outcome"], "kept"))))
+    shown = people["person"].take(pc.index_in(pa.chunked_array(tracks, pa.string()), people["track"].combine_chunks()))
+    if samples := pc.value_counts(shown.drop_null()).field("counts").to_pylist():
+        yield "## People\n"
+        yield (
+            f"A face recognition network tells {in_words(len(samples), 'person', 'people', grouped=True)} apart in the "
+            f"samples, and may count one twice. The most frequent one is in {max(samples) / len(shown):.0%} of the samples.\n"
+        )
 
 
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:

@@ -80,5 +80,6 @@ def with_people(rows: pa.Table, people: pa.Table) -> pa.Table:
     """Rows of a ledger with the :data:`COLUMNS` of their tracks; null where ``people`` does not have the track."""
     at = pc.index_in(track_of(rows), people["track"].combine_chunks())
     for name in COLUMNS:
-        rows = rows.append_column(name, people[name].combine_chunks().take(at))
+        if name not in rows.column_names:  # a user's own measure may have made one
+            rows = rows.append_column(name, people[name].combine_chunks().take(at))
     return rows

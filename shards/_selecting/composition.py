@@ -10,15 +10,16 @@ import pyarrow.compute as pc
 
 from faceloom.host._plural import counted
 from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._selecting.traits import IN_GROUP, IN_SOURCE, NAMED, Category, Traits
+from faceloom.shards._selecting.traits import IN_GROUP, IN_SOURCE, NAMED, RECOGNISED, Category, Traits
 
 
 def composition(traits: Traits, top: int) -> dict[str, Any]:
     """The shares, as JSON. Each category lists its ``top`` largest values, and sums up the ``others``.
 
-    ``known`` has the shares by how much is known of the person, and each person has its seconds that are ``named``.
+    ``known`` has the shares by how much is known of the person. Each person has ``named_seconds``: those for which a
+    name or the face says that it is them.
     """
-    named = traits.seconds * (traits.known.codes == traits.known.names.to_pylist().index(NAMED))
+    named = traits.seconds * np.isin(traits.known.names.to_pylist(), (NAMED, RECOGNISED))[traits.known.codes]
     categories = {}
     for name, category in traits.categories.items():
         more = {"named_seconds": named} if name == "person" else {}
@@ -52,9 +53,11 @@ def composition_lines(made: Mapping[str, Any]) -> Iterator[str]:
             yield line(value, value["name"] + (f" ({100 * unsure:.0f} % uncertain)" if doubt else ""))
         if others := shares["others"]["distinct"]:
             yield line(shares["others"], counted(others, "other", grouped=True))
-    named = sum(value["share"] for value in made["known"] if value["name"] == NAMED)
+    known = {value["name"]: 100 * value["share"] for value in made["known"]}
+    named = f"the person is named for {known.get(NAMED, 0):.1f} % of the time"
+    named += f", and known by the face alone for {known[RECOGNISED]:.1f} %" if RECOGNISED in known else ""
     tracks = counted(made["tracks"], "track", grouped=True)
-    yield f"the person is named for {100 * named:.1f} % of the time; the samples come from {tracks}, each of one person"
+    yield f"{named}; the samples come from {tracks}, each of one person"
 
 
 def choice_lines(

@@ -7,6 +7,7 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.shards import relations
+from faceloom.shards._format.people_of_samples import people_batches
 from faceloom.shards._format.receipts import KeptOut
 from faceloom.shards._selecting.composition import shares_of, sums_of
 from faceloom.shards._selecting.scratch_sql import Scratch
@@ -15,19 +16,24 @@ from faceloom.shards._selecting.traits import (
     IN_SOURCE,
     MAY_SHOW,
     NAMED,
+    RECOGNISED,
     UNKNOWN,
+    Samples,
     language_measures,
     samples_of,
     unnamed_note,
 )
 from faceloom.shards.dataset import DatasetRecord
 
-# What `_people` of `_traits.py` computes in memory. Two joins or groupings in one statement would share the memory.
+# What `_people` of `traits.py` computes in memory. Two joins or groupings in one statement would share the memory.
 _PEOPLE = f"""
-CREATE TABLE units AS
-    SELECT coalesce(person_group, source, '{UNKNOWN}') AS unit, person_group, name, named, seconds
-    FROM samples LEFT JOIN relations ON track = clip_id;
+CREATE TABLE seen AS SELECT * FROM samples LEFT JOIN tracks USING (track);
 DROP TABLE samples;
+DROP TABLE tracks;
+CREATE TABLE units AS
+    SELECT coalesce(person_group, source, '{UNKNOWN}') AS unit, person_group, name, named, person, person_name, seconds
+    FROM seen LEFT JOIN relations ON track = clip_id;
+DROP TABLE seen;
 DROP TABLE relations;
 CREATE TABLE names AS SELECT DISTINCT unit, name FROM units WHERE name IS NOT NULL;
 CREATE TABLE shared AS SELECT unit FROM names GROUP BY unit HAVING count(*) > 1;
@@ -35,13 +41,14 @@ CREATE TABLE only_names AS SELECT unit, name AS only_name FROM names ANTI JOIN s
 CREATE TABLE people AS
     SELECT
         CASE
-            WHEN named THEN '{NAMED}'
+            WHEN units.named OR person_name IS NOT NULL THEN '{NAMED}'
+            WHEN units.person IS NOT NULL THEN '{RECOGNISED}'
             WHEN coalesce(name, only_name) IS NOT NULL THEN '{MAY_SHOW}'
             WHEN person_group IS NOT NULL THEN '{IN_GROUP}'
             ELSE '{IN_SOURCE}'
         END AS known,
-        coalesce(name, only_name, known || ' ' || unit) AS person,
-        named,
+        if(units.named, name, coalesce(person_name, units.person, name, only_name, known || ' ' || unit)) AS person,
+        units.named OR units.person IS NOT NULL AS named,
         seconds
     FROM units LEFT JOIN only_names USING (unit);
 """  # noqa: S608
@@ -58,8 +65,11 @@ class RunningComposition:
         self._categories: list[str] = []
         self._samples, self._seconds = 0, 0.0
 
-    def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
-        """Count whole fragments, of which nothing was taken down. ``values`` has their rows of ``measures``, by name."""
+    def add(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> Samples:
+        """Count and return the samples of whole fragments, of which nothing was taken down.
+
+        ``values`` has their rows of ``measures``, by name.
+        """
         languages = [values[measure.name] for measure in self.measures]
         samples = samples_of([batch], KeptOut(frozenset()), self._config, languages)
         people = {"source": samples.source, "track": samples.track, "name": samples.name, "named": samples.named}
@@ -69,20 +79,23 @@ class RunningComposition:
         self._categories = [*samples.categories]
         self._samples += len(samples.seconds)
         self._seconds += float(samples.seconds.sum())
+        return samples
 
     def finish(self, top: int) -> dict[str, Any]:
-        """The result, after at least one batch. Raises :class:`UserError` if the relations cannot be read."""
+        """The result, after at least one batch. Raises :class:`UserError` if relations or people cannot be read."""
         scratch, columns = self._scratch, ["clip_id", "person_group"]
         scratch.append("relations", relations.SCHEMA.empty_table().select(columns))
         for rows in relations._batches(self._root, columns):
             scratch.append("relations", rows)
+        for rows in people_batches(self._root, ["track", "person", "person_name"]):
+            scratch.append("tracks", rows.filter(rows["track"].is_valid()))
         (tracks,) = scratch.select("SELECT count(*) AS tracks FROM (SELECT DISTINCT track FROM samples)")
         scratch.run(_PEOPLE)
         queries = {"person": _SUMS.format("person", _NAMED_SECONDS)} | {
             name: f"SELECT name, sum(samples)::BIGINT AS samples, sum(seconds) AS seconds FROM by_{name} GROUP BY 1"  # noqa: S608
             for name in self._categories
         }
-        known = shares_of(scratch.select(_SUMS.format("known", "")), self._seconds, 4)["values"]
+        known = shares_of(scratch.select(_SUMS.format("known", "")), self._seconds, 5)["values"]
         unnamed = [unnamed_note(self._root)] if any(each["name"] == IN_SOURCE for each in known) else []
         return {
             "samples": self._samples,

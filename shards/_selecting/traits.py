@@ -14,13 +14,16 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.shards._format import receipts
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_part
+from faceloom.shards._format.people import COLUMNS as PEOPLE_COLUMNS
+from faceloom.shards._format.people import read_people, with_people
+from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
 from faceloom.shards.relations import find_relations, related
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 
 UNKNOWN = "unknown"
-NAMED, MAY_SHOW, IN_GROUP, IN_SOURCE = "named", "may show", "unnamed, group", "unnamed, in"
+NAMED, RECOGNISED, MAY_SHOW, IN_GROUP, IN_SOURCE = "named", "recognised", "may show", "unnamed, group", "unnamed, in"
 """How much is known of a sample's person."""
 
 _LANGUAGE = "transcript_language"
@@ -206,6 +209,11 @@ def language_measures(root: Path, record: DatasetRecord) -> tuple[list[MeasureRe
 
 def unnamed_note(root: Path) -> str:
     """What to say if a person is only known as :data:`IN_SOURCE`."""
+    if has_people(root):
+        return (
+            "some samples have no person, and those of a source count as one; "
+            f"if footage was added since people were looked for, run: faceloom people {root}"
+        )
     return (
         "the unnamed people of a source count as one person, and as another one in each other source; "
         f"to match them across sources, run: faceloom copies {root}"
@@ -255,8 +263,8 @@ def _within_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedArray:
 def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, list[str]]:
     """Who each sample counts for, how that is known, and notes.
 
-    Unnamed people who cannot be told apart count as one, so that a cap errs on the safe side.
-    ``_running_composition.py`` has the same in SQL.
+    A sample's own name comes first, and then its person in ``people.parquet``. Unnamed people who cannot be told apart
+    count as one, so that a cap errs on the safe side. ``running_composition.py`` has the same in SQL.
     """
     rows, name = samples.rows, samples.name
     relations = find_relations(root)
@@ -269,10 +277,17 @@ def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, li
     first, last = (pc.struct_field(names["name_min_max"], end) for end in ("min", "max"))
     only = pc.if_else(pc.equal(first, last), first, None)
     name = pc.coalesce(name, only.take(pc.index_in(unit, names["unit"].combine_chunks())))
-    cases = [each.to_numpy() for each in (samples.named, name.is_valid(), group.is_valid())]
-    grounds = np.select(cases, [0, 1, 2], 3).astype(np.int32)
-    known = Category(grounds, pa.array([NAMED, MAY_SHOW, IN_GROUP, IN_SOURCE]))
-    notes = [unnamed_note(root)] if np.any(grounds == 3) else []
+    seen = with_people(pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS]))
+    cases = {
+        NAMED: pc.or_(samples.named, seen["person_name"].is_valid()),
+        RECOGNISED: seen["person"].is_valid(),
+        MAY_SHOW: name.is_valid(),
+        IN_GROUP: group.is_valid(),
+    }
+    grounds = np.select([each.to_numpy() for each in cases.values()], list(range(len(cases))), len(cases)).astype(np.int32)
+    known = Category(grounds, pa.array([*cases, IN_SOURCE]))
+    notes = [unnamed_note(root)] if np.any(grounds == len(cases)) else []
+    name = pc.if_else(samples.named, name, pc.coalesce(seen["person_name"], seen["person"], name))
     unnamed = pc.binary_join_element_wise(pa.chunked_array([known.names.take(pa.array(grounds))]), unit, " ")
     return pc.coalesce(name, unnamed), known, notes
 

@@ -11,8 +11,9 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards import relations
-from faceloom.shards._format import captions
+from faceloom.shards._format import captions, people
 from faceloom.shards._format.measures import mentions, read_values, usable_measures, with_values
+from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards.dataset import DatasetRecord
 
@@ -24,6 +25,12 @@ def meeting(root: Path, base: DatasetRecord, rows: pa.Table, where: str) -> npt.
     """
     if mentions(where, relations.COLUMNS):
         rows = relations.related(rows, relations.read_relations(root, base))
+    hint = ""
+    if mentions(where, people.COLUMNS):
+        if has_people(root):
+            rows = people.with_people(rows, people.read_people(root, ["track", *people.COLUMNS]))
+        else:
+            hint = f"\nperson and person_name exist once the people are known; run: faceloom people {root}"
     if mentions(where, captions.COLUMNS):
         said = (captions.read_captions(root, part) for part in range(base.manifest.blocks))
         cells = [dict(zip(captions.SCHEMA.names, (clip, *one), strict=True)) for of in said for clip, one in of.items()]
@@ -34,7 +41,7 @@ def meeting(root: Path, base: DatasetRecord, rows: pa.Table, where: str) -> npt.
         with closed_database({"ledger": rows}) as connection:
             clips = connection.sql(f"SELECT clip_id FROM ledger WHERE (\n{where}\n)").fetchnumpy()["clip_id"]  # noqa: S608
     except (duckdb.Error, KeyError) as error:
-        raise UserError(f"--where {where}: {error}") from None
+        raise UserError(f"--where {where}: {error}{hint}") from None
     return np.asarray(pc.is_in(rows["clip_id"], pa.array(clips.tolist(), pa.string())).to_numpy(), bool)
 
 

@@ -20,6 +20,7 @@ from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.table import source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
 from faceloom.curation.audit.page._gallery import Gallery
+from faceloom.curation.audit.page._people import PeopleSurvey
 from faceloom.curation.audit.page._timelines import SourceSample, lost_samples
 from faceloom.curation.audit.page.contents import (
     _Charts,
@@ -87,6 +88,7 @@ def survey(
     rows, seen = _Rows(config), SourceSurvey()
     with scratch_database() as scratch:
         added, made_of = AddedColumns(dataset, record, scratch), RunningComposition(dataset, record, scratch)
+        people = PeopleSurvey(dataset, scratch)
         for batch in fragments.batches([*_FIRST_READ, *statistics_under(config)]):
             if kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
                 receipts.refuse_put_back(dataset, batch)
@@ -113,7 +115,7 @@ def survey(
                 rows.take(batch)
                 charts.count(statistic_columns(batch, config), outcome[start : start + len(batch)] == KEPT)
                 added.count(batch, values)
-                made_of.add(batch, values)
+                people.add(batch, made_of.add(batch, values))
                 say(f"{start + len(batch):,} of {rows.total:,} rows")
                 yield batch.select([name for name in sample.COLUMNS if name in batch.column_names])
 
@@ -131,6 +133,7 @@ def survey(
             "licences": licences.as_json(),
             "added": added.as_json(),
             "composition": made_of.finish(_VALUES_SHOWN),
+            "people": people.finish(),
         }
     examples = [(example, rows.shown[example.row]) for example in rows.examples]
     failed = int(np.sum(outcome == FAILED))

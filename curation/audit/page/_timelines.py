@@ -15,12 +15,14 @@ import pyarrow.compute as pc
 
 from faceloom.curation._batches import PART, ROW, joined
 from faceloom.curation._time.account import Account
+from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_frames
 from faceloom.curation._time.sources import SOURCE
 from faceloom.curation._time.spans import Flags
 from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
 from faceloom.curation._time.words import label, reason
-from faceloom.curation.audit.page._lines import lines_of
+from faceloom.curation.audit.page._lines import lines_by_person
+from faceloom.curation.audit.page._people import add_glimpses
 from faceloom.curation.audit.page._sources import WITHHELD, unreadable
 from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills
 from faceloom.curation.audit.page.packing import pack_json
@@ -60,7 +62,7 @@ class SourceSample:
     ``named`` are clip ids or source keys. Each of the ledger's ``sources`` draws a lot, and the lowest lots win.
     """
 
-    COLUMNS = (*COLUMNS, "path", ROW, PART)
+    COLUMNS = (*COLUMNS, "path", "track", ROW, PART)
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
         self.named, self._missing = named, list(named)
@@ -111,19 +113,28 @@ class SourceSample:
 
 
 def timelines(
-    dataset: Path, record: DatasetRecord, account: Account, sample: SourceSample, say: Callable[[str], None]
+    dataset: Path,
+    record: DatasetRecord,
+    account: Account,
+    sample: SourceSample,
+    say: Callable[[str], None],
+    people: Mapping[str, Any] | None,
 ) -> dict[str, Any]:
-    """The ``account`` of ``dataset``, and timelines of the ``sample`` of its sources.
+    """The ``account`` of ``dataset``, and timelines of the ``sample`` of its sources. ``people`` gains pictures.
 
     If clips or sources are named, each of their stretches gets a frame, and no other does. Raises :class:`UserError` if the
     ledger lacks one of them.
     """
     (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
     table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
+    table = with_persons(dataset, table, taken)
     sources = list(_sources(table, taken))
     of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
     pictures = _add_frames(sources[:named] if named else _pictured(sources), clips, say)
+    if people:
+        framed = ((each.stretches.slice(at, 1), n) for each in sources for at, (_, n) in each.frames.items())
+        add_glimpses(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
     sources.sort(key=lambda source: not source.frames)
     causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
     listed, chunks, examples = [], [], _Examples()
@@ -253,7 +264,8 @@ def _packed(
     seconds: defaultdict[int, float] = defaultdict(float)
     clips: dict[str, int] = {}
     stretches = []
-    for at, (row, line) in enumerate(zip(rows, lines_of(rows), strict=True)):
+    lines, people = lines_by_person(rows)
+    for at, (row, line) in enumerate(zip(rows, lines, strict=True)):
         cause = causes[row["outcome"], row["rule"] or ""]
         seconds[cause] += row["seconds"]
         time_s, picture = source.frames.get(at, (None, None))
@@ -267,4 +279,4 @@ def _packed(
             ]
         )
     entry = [rows[0]["dataset"], rows[0]["source_key"], [[cause, round(each, 3)] for cause, each in seconds.items()]]
-    return entry, {"clips": list(clips), "note": source.note, "stretches": stretches}
+    return entry, {"clips": list(clips), "note": source.note, "stretches": stretches, "people": people}

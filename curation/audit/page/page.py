@@ -38,7 +38,7 @@ is_audit_page = is_page(_TITLE)
 _SCRIPTS = (
     *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
     *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
-    *("added.js", "composition.js", "timeline.js", "timelines.js", "costs.js", "remaining.js"),
+    *("added.js", "composition.js", "people.js", "timeline.js", "timelines.js", "costs.js", "remaining.js"),
     *("opening.js", "thresholds.js", "page.js"),
 )
 _TEXT_SHOWN = 400  # characters
@@ -91,7 +91,7 @@ def write_page(
         "rules": rule_texts(config),
         "config": other_than_default(config),
         **found.contents,
-        "time": timelines(dataset, record, found.account, found.sources, say),
+        "time": timelines(dataset, record, found.account, found.sources, say, found.contents["people"]),
         "gallery": [kept_picture(dataset, row) for row in found.gallery],
         "examples": _examples(dataset, found.examples, found.withheld, [*own_texts(config)], say),
     }

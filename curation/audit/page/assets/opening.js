@@ -25,7 +25,7 @@ function nameTag(source) {
 }
 
 function heading(contents) {
-  const sections = { Timelines: ".time", Thresholds: ".what-if", Examples: ".examples" };
+  const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", Thresholds: ".what-if", Examples: ".examples" };
   return h("header", { class: "top" },
     h("h1", {}, contents.name),
     h("p", { class: "provenance" }, `Faceloom ${contents.version} audit · ledger of ${contents.written} UTC · `,

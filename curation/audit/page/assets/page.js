@@ -19,7 +19,7 @@ async function start() {
   const chosen = (stratum) => !stratum.further && (datasets.value === "" || stratum.dataset === Number(datasets.value));
 
   const costs = new Costs(contents, decider);
-  const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), costs.causes);
+  const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), costs.causes, contents.people);
   await timelines.show(0);
   const remaining = new Remaining(contents, decider);
   await remaining.read();
@@ -45,6 +45,7 @@ async function start() {
     heading(contents),
     h("main", { id: "main", tabindex: "-1" },
       opening.element,
+      peopleSection(contents, timelines),
       timelines.element,
       h("section", { class: "what-if" },
         h("h2", {}, "Thresholds"),

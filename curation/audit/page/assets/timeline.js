@@ -33,11 +33,14 @@ function frameOf({ face, at, picture }, pictures) {
 
 class Timeline {
   // `source` is an entry of the list, and `drawn` what _timelines.py packed for it. `choose` is told what the user chooses.
-  constructor(source, drawn, causes, choose) {
+  // `portraits` has pictures of people by their id.
+  constructor(source, drawn, causes, choose, portraits) {
     this.source = source;
     this.note = drawn.note;
     this.choose = choose;
     this.stretches = drawn.stretches.map(stretchOf).map((stretch) => ({ ...stretch, cause: causes[stretch.cause], clip: drawn.clips[stretch.clip] }));
+    const people = drawn.people?.known.map(([id, name]) => ({ id, name }));
+    if (people) this.stretches.forEach((stretch, at) => { stretch.person = people[drawn.people.of[at]] ?? null; });
     this.start = this.stretches[0].t0;
     this.length = this.stretches.reduce((end, { t1 }) => Math.max(end, t1), 0) - this.start;
     this.lines = this.stretches.reduce((most, { line }) => Math.max(most, line), 0) + 1;
@@ -60,8 +63,16 @@ class Timeline {
         h("bdi", { class: "source", title: `${source.dataset}: ${source.key}` }, source.key),
         h("span", { class: "unit" }, source.total ? `${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
         this.length > 30 ? h("span", { class: "zoom" }, this.buttons) : null),
-      this.track);
+      people ? h("div", { class: "lined" }, this.#names(people.slice(0, drawn.people.own), portraits), this.track) : this.track);
     this.#zoomBy(1);
+  }
+
+  // Who is in each line.
+  #names(people, portraits) {
+    return h("ol", { class: "names" },
+      people.map(({ id, name }) => h("li", { title: name === null ? id : `${name}, ${id}` }, portrait(portraits.get(id)),
+        name === null ? h("code", {}, id) : h("bdi", {}, name.slice(name.indexOf("/") + 1)))),
+      this.lines > people.length ? h("li", { class: "unit" }, "others") : null);
   }
 
   #bars() {

@@ -3,7 +3,8 @@
 const SOURCES_A_PAGE = 8, COLOURS_SHOWN = 12;
 
 class Timelines {
-  constructor(time, listed, causes) {
+  constructor(time, listed, causes, people) {
+    this.portraits = new Map(people?.shown.map(({ person, picture }) => [person, picture]));
     this.time = time;
     this.causes = causes;
     this.sources = listed.map(([dataset, key, seconds], number) =>
@@ -28,7 +29,7 @@ class Timelines {
         h("div", {},
           h("div", { class: "finder", hidden: listed.length <= SOURCES_A_PAGE }, this.search, this.count, this.pages),
           this.list,
-          h("p", { class: "unit keys" }, "Each person in the picture has a line. Click a stretch, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
+          h("p", { class: "unit keys" }, people ? "Each main person of a source has a line, and the others share some." : "Each person in the picture has a line.", " Click a stretch, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
         this.viewer));
   }
 
@@ -54,7 +55,7 @@ class Timelines {
     if (turn !== this.turn) return;
     this.page = page;
     const before = new Map(this.shown.map((timeline) => [timeline.source, timeline]));
-    this.shown = sources.map((source, i) => before.get(source) ?? new Timeline(source, drawn[i], this.causes, (...chosen) => this.#view(...chosen)));
+    this.shown = sources.map((source, i) => before.get(source) ?? new Timeline(source, drawn[i], this.causes, (...chosen) => this.#view(...chosen), this.portraits));
     this.shown.forEach((timeline) => timeline.stress(cause));
     this.list.replaceChildren(...this.shown.map(({ element }) => element));
     this.entries.forEach((entry, i) => entry.setAttribute("aria-pressed", i === at));
@@ -84,11 +85,12 @@ class Timelines {
       frame = h("div", { class: "gone" }, h("p", {}, "This page has no frame of this stretch. For one that has, run:"),
         h("code", {}, `faceloom audit ${this.time.dataset} --frames-of ${stretch.clip} --out frames.html`));
     }
-    const person = lane !== null && face && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
+    const person = stretch.person === undefined && lane !== null && face && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
     this.viewer.replaceChildren(h("div", { class: "screen" }, frame), h("figcaption", {},
       h("h3", {}, swatch(cause), cause.label, " ", cause.because ? h("code", {}, cause.because) : null),
       stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, stretch.why) : null,
       h("p", { class: "when" }, t1 > t0 ? `${clock(t0)} to ${clock(t1)} · ${amount(t1 - t0)}${person}` : "length unknown"),
+      stretch.person ? h("p", { class: "who" }, stretch.person.name === null ? "person" : h("bdi", {}, stretch.person.name), " ", h("code", {}, stretch.person.id)) : null,
       stretch.estimated ? h("p", { class: "unit" }, "The ledger does not record where this sample lies; its place is a guess.") : null,
       h("p", { class: "unit" }, h("bdi", { class: "source" }, timeline.source.key)),
       h("p", { class: "unit" }, stretch.sample ? "sample " : "clip ", h("code", {}, stretch.sample ?? stretch.clip))));

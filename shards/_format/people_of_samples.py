@@ -1,0 +1,52 @@
+"""Reads ``people.parquet`` for the samples of a dataset, and passes it on to the datasets that are made of them."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.people import PEOPLE_NAME, SCHEMA, read_people, write_people
+from faceloom.shards._format.storage import parquet_source
+
+
+def has_people(root: Path) -> bool:
+    """Whether the dataset ``root`` has the table."""
+    return (root / PEOPLE_NAME).is_file()
+
+
+def people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
+    """These ``columns`` of :func:`read_people`, some rows at a time. The first table is empty."""
+    yield SCHEMA.empty_table().select(columns)
+    path = root / PEOPLE_NAME
+    try:
+        with pq.ParquetFile(parquet_source(path), pre_buffer=False, page_checksum_verification=True) as file:
+            for batch in file.iter_batches(columns=columns, use_threads=False):
+                yield pa.Table.from_batches([batch]).select(columns)
+    except FileNotFoundError:
+        return
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(f"{path} cannot be read ({error}); delete it, and run: faceloom people {root}") from None
+
+
+def lanes_with(root: Path, column: str, values: pa.Array, columns: list[str]) -> pa.Table:
+    """``columns`` of the lanes that have one of the ``values`` in ``column``. Memory holds only those lanes."""
+    batches = people_batches(root, list(dict.fromkeys([*columns, column])))
+    return pa.concat_tables(batch.filter(pc.is_in(batch[column], values)).select(columns) for batch in batches)
+
+
+def carry_people(source: Path, out: Path, samples: pa.Table, *, all_lanes: bool) -> None:
+    """Give ``out`` the table of ``source``, if there is one. ``samples`` has ``track`` and ``part`` of those in ``out``.
+
+    Lanes without a sample there come along only with ``all_lanes``. A track gets the part of one of its samples.
+    """
+    if not has_people(source):
+        return
+    people = read_people(source)
+    found = samples.take(pc.index_in(people["track"], samples["track"].combine_chunks()))
+    part = pc.coalesce(found["part"].cast(pa.int32()), people["part"])
+    for name, values in (("track", found["track"]), ("part", part)):
+        people = people.set_column(people.schema.get_field_index(name), SCHEMA.field(name), values)
+    write_people(out, people if all_lanes else people.filter(people["track"].is_valid()))
