@@ -39,16 +39,17 @@ _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "cl
 _MOST_SOURCES = 100
 
 
-def update_card(root: Path, record: DatasetRecord | None = None) -> bool:
-    """Write the card of the dataset at ``root``, whose ``record`` need not be saved yet. The caller holds the lease.
+def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
+    """Write the card of the dataset at ``root``, whose ``record`` and ``people`` need not be saved yet.
 
-    Returns False, after a warning, if a file that somebody else wrote or edited is in the way; that file stays. Raises
-    :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be written.
+    The caller holds the lease. Returns False, after a warning, if a file that somebody else wrote or edited is in the way;
+    that file stays. Raises :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be
+    written.
     """
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _fields(root, record)
-        description = "\n".join(_description(root, record))
+        description = "\n".join(_description(root, record, read_people(root, ["track", "person"]) if people is None else people))
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
     card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
@@ -107,7 +108,7 @@ def _feature(field: Field) -> dict[str, Any]:
     return {"dtype": {f"array{len(field.shape)}_d": {"shape": list(field.shape), "dtype": field.dtype}}}
 
 
-def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
+def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
     sources, rules = _counts(root, record)
     total = sum(sources.values(), Counter[str]())
     yield "# Portrait video clips\n"
@@ -135,7 +136,7 @@ def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
         most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
-    yield from _people(root, record)
+    yield from _people(root, record, people)
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -186,9 +187,9 @@ def _downloads(root: Path, record: DatasetRecord) -> Counter[tuple[str, str]]:
     return found
 
 
-def _people(root: Path, record: DatasetRecord) -> Iterator[str]:
+def _people(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
     """How many people the samples show, without a name or an id; nothing if the dataset does not know them."""
-    if not len(people := read_people(root, ["track", "person"])):
+    if not len(people):
         return
     tracks = []
     for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):

@@ -43,10 +43,11 @@ def sides_of(root: Path, rows: pa.Table, share: float) -> Sides:
     """The groups of these ``rows`` of the ledger of ``root``, of which about ``share`` are to be held out."""
     _, first, track = np.unique(codes_of(pa.chunked_array([track_of(rows)])), return_index=True, return_inverse=True)
     tracks, people = rows.take(first), read_people(root, ["track", "person", "person_name", "may_be", "chosen"])
+    everybody = pc.all(people["chosen"], min_count=0)  # after a choice, a sample without a person is left out
     people = people.take(pc.index_in(track_of(tracks), people["track"].combine_chunks()))
     source = _within_dataset(tracks, "duplicate_of", "source_key")
     tied = _tied(root, tracks, people, source)
-    chosen = np.asarray(people["chosen"].fill_null(True).to_numpy(), bool)[track]
+    chosen = np.asarray(people["chosen"].fill_null(everybody).to_numpy(), bool)[track]
     samples = np.bincount(track)
     doubts = _doubts(tied, samples, people, codes_of(source))
     sizes = np.bincount(tied[track], chosen)

@@ -25,7 +25,7 @@ from faceloom.shards._selecting.composition import composition
 from faceloom.shards._selecting.scratch_sql import scratch_database
 from faceloom.shards._selecting.traits import read_traits
 from faceloom.shards.dataset import DatasetRecord, ledger_path
-from tests.curation.large_ledgers import add_columns, add_relations, as_built, in_fragments, write_fragments
+from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
 
 EVERY_SECOND = {"window": {"tile": True}}
@@ -151,6 +151,7 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     root, rows = built(tmp_path / "set", ledger, 100), ledger.to_pylist()
     if far_apart:
         add_relations(root)
+        add_people(root, 20)
     named = [rows[-1]["source_key"]] * far_apart
     page = contents(root, frames_of=named)
 
