@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.card import update_card
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people import SCHEMA, read_people, write_people
 from faceloom.shards._format.worse_copies import base_of
@@ -49,6 +50,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
         if reused is not None:  # behind its own, which count first
             earlier = pa.concat_tables([earlier, read_people(reused, ["lane_id", "person"])])
         people = _table(rows, *found, earlier, before)
+        update_card(root, record, people)  # first, because no run comes back to a table that is up to date
         write_people(root, people, record.checksum)
     return people
 
