@@ -114,7 +114,9 @@ def _write_kept(dataset: Path, out: Path, clip: str | None, by_source: bool) -> 
         for sample in kept_samples(dataset, clip):
             clip_id = sample["meta.json"]["clip_id"]
             path = free_path(out, names[clip_id], clip_id) if by_source else out / f"{clip_id}.png"
-            write_sheet(path, draw_sheet(sample | {"meta.json": sample["meta.json"] | people.get(clip_id, {})}), clip_id)
+            write_sheet(
+                path, draw_sheet(sample | {"meta.json": sample["meta.json"] | people.get(clip_id, {})}), clip_id
+            )
             yield path
     except OSError as error:
         raise UserError(f"{error.filename or out}: {error.strerror}; choose another folder with --out") from None

@@ -69,7 +69,9 @@ def ask(dataset: Path, query: str, manifest: Path | None = None) -> Answer:
         unknown = f"\npeople, person and person_name exist once the people are known; run: faceloom people {dataset}"
     with (
         _stretches(dataset, query) as stretches,
-        closed_database(*_with_people(*_with_measures(dataset, *joined(dataset, tables | stretches), query))) as connection,
+        closed_database(
+            *_with_people(*_with_measures(dataset, *joined(dataset, tables | stretches), query))
+        ) as connection,
     ):
         try:
             statements = connection.extract_statements(query)

@@ -140,8 +140,8 @@ MaxPerPerson = Annotated[
     typer.Option(
         "--max-per-person",
         metavar="AMOUNT",
-        help="Take at most this much of each person: 90s, 10min, 1.5h or 200samples. Unnamed people count as one per source, "
-        "or per group that `faceloom copies` has found.",
+        help="Take at most this much of each person: 90s, 10min, 1.5h or 200samples. Unnamed people whose faces were not "
+        "compared count as one per source, or per group that `faceloom copies` has found.",
     ),
 ]
 MaxPerSource = Annotated[

@@ -49,7 +49,9 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _fields(root, record)
-        description = "\n".join(_description(root, record, read_people(root, ["track", "person"]) if people is None else people))
+        description = "\n".join(
+            _description(root, record, read_people(root, ["track", "person"]) if people is None else people)
+        )
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
     card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"

@@ -72,7 +72,11 @@ def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArra
 
     count, ids = len(tracks), track_of(tracks)
     names = _within_dataset(tracks, "person_id"), people["person_name"]
-    kinds = [[people["person"]], [without_person(source)], [*names, without_person(_within_dataset(tracks, "may_show"))]]
+    kinds = [
+        [people["person"]],
+        [without_person(source)],
+        [*names, without_person(_within_dataset(tracks, "may_show"))],
+    ]
     if (relations := find_relations(root)) is not None:
         kinds.append([without_person(related(pa.table({"clip_id": ids}), relations)["person_group"])])
     with gathered([root], [ids]) as (signatures, order):
@@ -108,10 +112,10 @@ def _doubts(tied: _Numbers, samples: _Numbers, people: pa.Table, source: _Number
 
 
 def _joined(sizes: np.ndarray, doubts: _Numbers, most: float) -> _Numbers:
-    """The new number of each group, after following those ``doubts`` that leave no group larger than ``most``."""
+    """The new number of each group, after following those ``doubts`` that keep every group below ``most``."""
     groups, sizes = scipy.cluster.hierarchy.DisjointSet(range(len(sizes))), sizes.copy()
     for a, b in doubts.tolist():
-        if not groups.connected(a, b) and (size := sizes[groups[a]] + sizes[groups[b]]) <= most:
+        if not groups.connected(a, b) and (size := sizes[groups[a]] + sizes[groups[b]]) < most:
             groups.merge(a, b)
             sizes[groups[a]] = size
     return np.array([groups[number] for number in range(len(sizes))], np.int64)

@@ -284,7 +284,9 @@ def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, li
         MAY_SHOW: name.is_valid(),
         IN_GROUP: group.is_valid(),
     }
-    grounds = np.select([each.to_numpy() for each in cases.values()], list(range(len(cases))), len(cases)).astype(np.int32)
+    grounds = np.select([each.to_numpy() for each in cases.values()], list(range(len(cases))), len(cases)).astype(
+        np.int32
+    )
     known = Category(grounds, pa.array([*cases, IN_SOURCE]))
     notes = [unnamed_note(root)] if np.any(grounds == len(cases)) else []
     name = pc.if_else(samples.named, name, pc.coalesce(seen["person_name"], seen["person"], name))

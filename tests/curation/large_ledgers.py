@@ -19,9 +19,9 @@ from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
 from faceloom.shards import relations
 from faceloom.shards._format.measures import Column, MeasureRecord, write_part
-from faceloom.shards._format.storage import make_folder
 from faceloom.shards._format.people import PEOPLE_NAME
 from faceloom.shards._format.people import SCHEMA as PEOPLE_SCHEMA
+from faceloom.shards._format.storage import make_folder
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
 
@@ -239,13 +239,22 @@ def add_people(root: Path, people: int) -> None:
     """Write a lane for nine of ten tracks, of so many ``people``. Every third person has a name."""
     with pq.ParquetWriter(root / PEOPLE_NAME, PEOPLE_SCHEMA) as writer:
         for part in range(DatasetRecord.load(root).manifest.blocks):
-            rows = pq.read_table(ledger_path(root, part), columns=["clip_id", "of_clip", "track", "dataset", "source_key", "outcome"])
+            rows = pq.read_table(
+                ledger_path(root, part), columns=["clip_id", "of_clip", "track", "dataset", "source_key", "outcome"]
+            )
             rows = rows.filter(pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], track_of(rows))))
             random, lanes = np.random.default_rng(part), []
             for row in rows.filter(random.random(len(rows)) < 0.9).to_pylist():
                 number = int(random.integers(people))
                 who = {"person": f"p{number:06}", "person_name": None if number % 3 else f"set/name {number}"}
-                lane = {"lane_id": row["clip_id"], "track": row["clip_id"], "part": part, "lane": 0, "t0_s": 0, "t1_s": 9}
+                lane = {
+                    "lane_id": row["clip_id"],
+                    "track": row["clip_id"],
+                    "part": part,
+                    "lane": 0,
+                    "t0_s": 0,
+                    "t1_s": 9,
+                }
                 lanes.append(row | who | lane | {"sure": True, "may_be": [], "chosen": True})
             writer.write_table(pa.Table.from_pylist(lanes, PEOPLE_SCHEMA))
 

@@ -44,7 +44,12 @@ def scene(source, *roles, path=None, empty=(), **fields):
             stretches.append(Stretch(role.lane, end_s - role.lost_s, end_s, "rejected", "yaw", 61.0, 45.0, face=face))
         if role.person:
             where = {"clip_id": whole.clip_id, "dataset": "set", "source_key": source, "t1_s": end_s, "face": face}
-            who = {"lane_id": f"{source} {len(lanes)}", "track": track, "person_name": role.name, "sure": not role.may_be}
+            who = {
+                "lane_id": f"{source} {len(lanes)}",
+                "track": track,
+                "person_name": role.name,
+                "sure": not role.may_be,
+            }
             lanes.append(vars(role) | where | who)
     rows = rows or [replace(decided(), clip=whole, outcome=Rejected("yaw", 61.0, 45.0))]
     return [replace(rows[0], stretches=stretches), *rows[1:]], lanes
@@ -59,5 +64,6 @@ def with_lanes(root, scenes):
 
 def cast(root, *scenes):
     """A complete dataset of the ``scenes``."""
-    write_whole_dataset(root, [rows for rows, _ in scenes])
+    record = write_whole_dataset(root, [rows for rows, _ in scenes])
+    record.model_copy(update={"manifest": record.manifest.of(record.manifest.sha256, len(scenes), 1)}).save(root)
     return with_lanes(root, scenes)

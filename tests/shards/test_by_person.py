@@ -7,6 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from faceloom.curation.audit import inspect
 from faceloom.curation.audit.apply import apply
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
@@ -84,10 +85,31 @@ def test_explain_names_the_person_of_a_sample_and_of_each_stretch(panel, run):
     assert "person" not in explain(panel, "late.mp4").clip
 
 
+def test_a_contact_sheet_names_the_person(panel, tmp_path, monkeypatch):
+    headings = []
+
+    def draw(sample):
+        crop = {"crop_xywh": [0, 0, 9, 6], "source_wh": [9, 6]}
+        headings.append(inspect._heading(sample["meta.json"] | crop)[0])
+        return np.zeros((8, 8, 3), np.uint8)
+
+    monkeypatch.setattr(inspect, "draw_sheet", draw)
+    inspect.write_contact_sheets(panel, tmp_path / "sheets", "panel.mp4")
+    assert [line.split("   ")[1] for line in headings] == [
+        *["person set/anna, anna"] * 3,
+        *["person bo"] * 2,
+        "person cy",
+    ]
+
+
 def test_shares_and_caps_count_by_name_or_else_by_id_and_an_own_name_wins(panel, tmp_path, run):
     made = json.loads(run("shards", "composition", panel, "--json")[1])
     assert {each["name"]: each["samples"] for each in made["categories"]["person"]["values"]} == {
-        **{"set/anna": 4, "bo": 2, "cy": 1, "set/twin": 1, "unnamed, in set/late.mp4": 1}
+        "set/anna": 4,
+        "bo": 2,
+        "cy": 1,
+        "set/twin": 1,
+        "unnamed, in set/late.mp4": 1,
     }
     text = run("shards", "composition", panel)[1]
     assert "named for 55.6 % of the time, and known by the face alone for 33.3 %" in text

@@ -13,12 +13,13 @@ import pyarrow as pa
 
 from faceloom.curation._batches import PART, ROW, rows_in
 from faceloom.curation.audit.page._stills import small_jpeg
+from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 
 PICTURES = 10
 _CANDIDATES = 200
-_COLUMNS = (ROW, PART, "clip_id", "dataset", "source_key", "lane")
+_COLUMNS = (ROW, PART, "clip_id", "dataset", "source_key", "lane", "track")
 
 
 class Gallery:
@@ -29,6 +30,7 @@ class Gallery:
         self._drawn = np.random.default_rng(0).choice(rows, min(len(rows), _CANDIDATES), replace=False)
         self.candidates = np.sort(self._drawn)
         self._rows: dict[int, dict[str, Any]] = {}
+        self._people: dict[str | None, str] = {}
 
     def take(self, batch: pa.Table) -> None:
         """Note the candidates in the next batch."""
@@ -36,14 +38,20 @@ class Gallery:
             taken = batch.select([name for name in _COLUMNS if name in batch.column_names]).take(found)
             self._rows |= {row[ROW]: row for row in taken.to_pylist()}
 
+    def look_up_people(self, dataset: Path) -> None:
+        """Learn whom the candidates show, after all batches were taken. Else a lane's number stands for a person."""
+        tracks = pa.array([row["track"] for row in self._rows.values() if row.get("track")], pa.string())
+        lanes = lanes_with(dataset, "track", tracks, ["track", "person"]).to_pylist()
+        self._people = {lane["track"]: lane["person"] for lane in lanes}
+
     def chosen(self) -> list[dict[str, Any]]:
         """Up to :data:`PICTURES` rows in the order of the ledger, after all batches were taken."""
-        seen: Counter[tuple[object, ...]] = Counter()
+        seen: Counter[object] = Counter()
         repeats: dict[int, tuple[int, int]] = {}
         for number in self._drawn.tolist():
             row = self._rows[number]
             source = row["dataset"], row["source_key"]
-            person = *source, row.get("lane")
+            person = self._people.get(row.get("track")) or (*source, row.get("lane"))
             repeats[number] = seen[person], seen[source]
             seen.update([person, source])
         return [self._rows[number] for number in sorted(sorted(repeats, key=repeats.__getitem__)[:PICTURES])]

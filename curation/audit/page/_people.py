@@ -28,7 +28,8 @@ _LANES = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1
 _TOTALS = """
 CREATE TABLE kept AS SELECT person, clip_id, part, seconds, worth FROM pictured JOIN lanes USING (track);
 CREATE TABLE times AS
-    SELECT person, 0 AS kept_s, t1_s - t0_s AS seen_s, 0 AS samples FROM lanes UNION ALL SELECT person, seconds, 0, 1 FROM kept;
+    SELECT person, 0 AS kept_s, t1_s - t0_s AS seen_s, 0 AS samples FROM lanes
+    UNION ALL SELECT person, seconds, 0, 1 FROM kept;
 CREATE TABLE totals AS
     SELECT person, sum(kept_s) AS kept_s, sum(seen_s) AS seen_s, sum(samples)::BIGINT AS samples FROM times GROUP BY 1;
 CREATE TABLE shown AS SELECT * FROM totals ORDER BY round(kept_s, 3) DESC, round(seen_s, 3) DESC, person LIMIT {};
@@ -104,7 +105,9 @@ def add_glimpses(people: Mapping[str, Any], framed: Iterable[tuple[Mapping[str, 
 def _aligned_face(dataset: Path, sample: str, part: int) -> str | None:
     """None if it cannot be read; the opening of the page says why."""
     try:
-        face = _decoded(read_field(tar_path(dataset, part), read_index(index_path(dataset, part)).entry(sample, "face.jpg")))
+        face = _decoded(
+            read_field(tar_path(dataset, part), read_index(index_path(dataset, part)).entry(sample, "face.jpg"))
+        )
     except (KeyError, DamageError, OSError, cv2.error):
         return None
     return None if face is None else _small(face)
@@ -117,4 +120,6 @@ def _decoded(jpeg: bytes) -> np.ndarray | None:
 def _small(square: np.ndarray) -> str:
     how = cv2.INTER_AREA if len(square) > _PICTURE_PX else cv2.INTER_CUBIC
     small = cv2.resize(square, (_PICTURE_PX, _PICTURE_PX), interpolation=how)
-    return base64.b64encode(cv2.imencode(".jpg", small, [cv2.IMWRITE_JPEG_QUALITY, _QUALITY])[1].tobytes()).decode("ascii")
+    return base64.b64encode(cv2.imencode(".jpg", small, [cv2.IMWRITE_JPEG_QUALITY, _QUALITY])[1].tobytes()).decode(
+        "ascii"
+    )

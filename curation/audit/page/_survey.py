@@ -126,6 +126,7 @@ def survey(
                 yield table
 
         account = account_of(stretches())
+        rows.gallery.look_up_people(dataset)
         contents = {
             **charts.as_json(),
             **rows.as_json(),

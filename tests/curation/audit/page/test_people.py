@@ -46,7 +46,11 @@ def test_each_person_has_a_picture_their_time_their_sources_and_one_line(visit, 
     samples = {}
     for row in (row for rows, _ in scenes for row in rows if row.outcome == Kept()):
         jpeg = cv2.imencode(".jpg", np.full((64, 64, 3), 5 * row.statistics["yaw_p95_deg"], np.uint8))[1].tobytes()
-        samples[row.clip] = blank_sample(row.clip) | {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": jpeg, "reference.jpg": jpeg}
+        samples[row.clip] = blank_sample(row.clip) | {
+            "video.mp4": b"\0\0\0\x18ftyp",
+            "face.jpg": jpeg,
+            "reference.jpg": jpeg,
+        }
     write_dataset(tmp_path / "set", [rows for rows, _ in scenes], samples)
     page = opened(visit, with_lanes(tmp_path / "set", scenes))
 
@@ -76,11 +80,25 @@ def test_a_crowd_shares_a_few_lines_and_the_gallery_has_those_with_most_time(vis
     page = opened(visit, cast(tmp_path / "set", scene("street.mp4", Role("host"), *crowd)))
     assert max(line for line, _ in bars(page)) + 1 == 18
     assert len(bars(page)) == 301
-    assert page.locator(".people .intro").inner_text().startswith("301 people, told apart by their faces; 1 with samples")
+    assert (
+        page.locator(".people .intro").inner_text().startswith("301 people, told apart by their faces; 1 with samples")
+    )
     assert page.locator(".people li:visible").count() == 12
     page.get_by_role("button", name="Show 8 more").click()
     assert page.locator(".people li code").all_inner_texts() == ["host", *(f"p{n}" for n in range(299, 280, -1))]
     assert "the 20 with most time" in page.locator(".people .note").inner_text()
+
+
+def test_the_opening_shows_everybody_before_anybody_twice(tmp_path):
+    rare = scene("show.mp4", Role("host", samples=40), Role("guest", 160))
+    write_page(cast(tmp_path / "set", rare), tmp_path / "audit.html")
+    assert f'"sample":"{rare[0][-1].track}","picture"' in (tmp_path / "audit.html").read_text()
+
+
+def test_where_nobody_was_found_the_page_is_as_without_people(visit, tmp_path):
+    page = opened(visit, cast(tmp_path / "set", scene("show.mp4", Role(None), Role(None, lane=1))))
+    assert page.locator(".people, .names").count() == 0
+    assert bars(page) == [[0, 1], [1, 1]]
 
 
 def test_a_repack_still_has_a_line_for_each_person(visit, tmp_path):
