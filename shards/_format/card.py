@@ -20,7 +20,10 @@ import pyarrow.parquet as pq
 import yaml
 
 from faceloom.errors import UserError
+from faceloom.host._plural import counted as in_words
+from faceloom.shards._format.people import read_people
 from faceloom.shards._format.storage import make_folder, parquet_sources, read_bytes, write_atomic
+from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
@@ -36,16 +39,19 @@ _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "cl
 _MOST_SOURCES = 100
 
 
-def update_card(root: Path, record: DatasetRecord | None = None) -> bool:
-    """Write the card of the dataset at ``root``, whose ``record`` need not be saved yet. The caller holds the lease.
+def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
+    """Write the card of the dataset at ``root``, whose ``record`` and ``people`` need not be saved yet.
 
-    Returns False, after a warning, if a file that somebody else wrote or edited is in the way; that file stays. Raises
-    :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be written.
+    The caller holds the lease. Returns False, after a warning, if a file that somebody else wrote or edited is in the way;
+    that file stays. Raises :class:`UserError` if the dataset is not complete or is damaged, or if the card cannot be
+    written.
     """
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _fields(root, record)
-        description = "\n".join(_description(root, record))
+        description = "\n".join(
+            _description(root, record, read_people(root, ["track", "person"]) if people is None else people)
+        )
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
     card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
@@ -104,7 +110,7 @@ def _feature(field: Field) -> dict[str, Any]:
     return {"dtype": {f"array{len(field.shape)}_d": {"shape": list(field.shape), "dtype": field.dtype}}}
 
 
-def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
+def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
     sources, rules = _counts(root, record)
     total = sum(sources.values(), Counter[str]())
     yield "# Portrait video clips\n"
@@ -132,6 +138,7 @@ def _description(root: Path, record: DatasetRecord) -> Iterator[str]:
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
         most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
+    yield from _people(root, record, people)
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -180,6 +187,24 @@ def _downloads(root: Path, record: DatasetRecord) -> Counter[tuple[str, str]]:
                 with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
                     found[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += 1
     return found
+
+
+def _people(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
+    """How many people the samples show, without a name or an id; nothing if the dataset does not know them."""
+    if not len(people):
+        return
+    tracks = []
+    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
+        with pq.ParquetFile(source) as file:
+            table = file.read(columns=["clip_id", "of_clip", "track", "outcome"])
+        tracks.append(track_of(table.filter(pc.equal(table["outcome"], "kept"))))
+    shown = people["person"].take(pc.index_in(pa.chunked_array(tracks, pa.string()), people["track"].combine_chunks()))
+    if samples := pc.value_counts(shown.drop_null()).field("counts").to_pylist():
+        yield "## People\n"
+        yield (
+            f"A face recognition network tells {in_words(len(samples), 'person', 'people', grouped=True)} apart in the "
+            f"samples, and may count one twice. The most frequent one is in {max(samples) / len(shown):.0%} of the samples.\n"
+        )
 
 
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:

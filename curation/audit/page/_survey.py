@@ -20,6 +20,7 @@ from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.table import source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
 from faceloom.curation.audit.page._gallery import Gallery
+from faceloom.curation.audit.page._people import PeopleSurvey
 from faceloom.curation.audit.page._timelines import SourceSample, lost_samples
 from faceloom.curation.audit.page.contents import (
     _Charts,
@@ -88,6 +89,7 @@ def survey(
     rows, seen = _Rows(config), SourceSurvey()
     with scratch_database() as scratch:
         added, made_of = AddedColumns(dataset, record, scratch), RunningComposition(dataset, record, scratch)
+        people = PeopleSurvey(dataset, scratch)
         for batch in fragments.batches([*_FIRST_READ, *statistics_under(config)]):
             if kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
                 receipts.refuse_put_back(dataset, batch)
@@ -114,7 +116,7 @@ def survey(
                 rows.take(batch)
                 charts.count(statistic_columns(batch, config), outcome[start : start + len(batch)] == KEPT)
                 added.count(batch, values)
-                made_of.add(batch, values)
+                people.add(batch, made_of.add(batch, values))
                 say(f"{start + len(batch):,} of {rows.total:,} rows")
                 yield batch.select([name for name in sample.COLUMNS if name in batch.column_names])
 
@@ -125,6 +127,7 @@ def survey(
                 yield table
 
         account = account_of(stretches())
+        rows.gallery.look_up_people(dataset)
         contents = {
             **charts.as_json(),
             **rows.as_json(),
@@ -132,6 +135,7 @@ def survey(
             "licences": licences.as_json(),
             "added": added.as_json(),
             "composition": made_of.finish(_VALUES_SHOWN),
+            "people": people.finish(),
         }
     examples = [(example, rows.shown[example.row]) for example in rows.examples]
     rows.withheld |= {example.row for example, row in examples if kept_out.may_show(row)}
