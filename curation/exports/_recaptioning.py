@@ -8,7 +8,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.curation.captions.store import caption_texts
-from faceloom.curation.exports._words import prompt
+from faceloom.curation.exports._words import prompt, with_references
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.ledger import read_fragments
@@ -37,6 +37,8 @@ def follow_captions(dataset: Path, out: Path, changed: Collection[str]) -> list[
                 wanted = prompt(target.speech, captions.get(row["clip_id"], record.caption), None)
                 if row["outcome"] != "exported" or prompts[at] == wanted:
                     continue
+                if target.names_references:
+                    wanted = with_references(wanted, voice=fragment["voice_sample"][at].is_valid)
                 if target.speech is not None:
                     spoken += row["clip_id"] in changed or not _is_around(wanted, prompts[at])
                     continue

@@ -32,8 +32,10 @@ class Contents:
     """The model's own three sizes if ``sizes`` are among them, or else ``sizes``."""
     multiple: int
     """Of the sides of the trainer's buckets."""
-    clips: Mapping[tuple[Size, int], Sequence[tuple[str, str]]] = field(default_factory=dict)
-    """File in ``out`` and prompt of each by size and frames, for trainers that have no list of their own."""
+    voices: bool = False
+    """Whether clips come with their person's voice from another clip."""
+    clips: Mapping[tuple[Size, int], Sequence[Mapping[str, object]]] = field(default_factory=dict)
+    """The row of each in a list of musubi-tuner, by size and frames."""
 
     @property
     def frames(self) -> int:
@@ -47,7 +49,7 @@ Recipe = Callable[[Contents], Mapping[str, str]]
 
 DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
 MUSUBI_LISTS = "musubi_[0-9]*x[0-9]*.jsonl"
-LTX2_CACHE = ".precomputed"
+LTX2_CACHE, LTX2_VOICES = ".precomputed", "reference_audio_latents"
 
 
 def write_settings(path: Path, text: str) -> None:
@@ -117,7 +119,7 @@ def musubi(export: Contents) -> Mapping[str, str]:
 
     Otherwise each size in each length is a dataset with a list: several ``target_frames`` in one would train on the beginning
     of a long clip once for each. Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and
-    ``bucket_no_upscale`` say.
+    ``bucket_no_upscale`` say. Only lists can name references.
     """
 
     def dataset(resolution: Size, frames: int, source: str, cache: Path) -> str:
@@ -130,22 +132,20 @@ def musubi(export: Contents) -> Mapping[str, str]:
     step, cache, several = export.multiple, export.out / "cache", len(export.lengths) > 1
     for resolution in export.sizes:
         has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
-        if not export.clips or (has_all and not several):
+        if not export.clips or (has_all and not several and not export.voices):
             source = f"video_directory = {_quoted(export.videos)}"
             return {DATASET: files[DATASET] + dataset(resolution, export.frames, source, cache)}
     for size, frames in filter(export.clips.__contains__, itertools.product(export.sizes, export.lengths)):
         bucket = spelled([size]) + f"x{frames}" * several
         name = f"musubi_{bucket}.jsonl"
-        rows = (
-            {"video_path": str(export.out / file), "caption": prompt} for file, prompt in export.clips[size, frames]
-        )
-        files[name] = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in rows)
+        files[name] = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in export.clips[size, frames])
         files[DATASET] += dataset(size, frames, f"video_jsonl_file = {_quoted(export.out / name)}", cache / bucket)
     return files
 
 
 def ltx2(export: Contents) -> Mapping[str, str]:
-    """Video and audio from a text, and half of the time from the first frame."""
+    """Video and audio from a text, and half of the time from the first frame. A voice is nearly always given."""
+    voice = f"\n    conditions:\n      - {{type: reference, latents_dir: {LTX2_VOICES}, probability: 0.9}}"
     return {
         TRAIN_YAML: f"""\
 model:
@@ -166,7 +166,7 @@ training_strategy:
       - {{type: first_frame, probability: 0.5}}
   audio:
     is_generated: true
-    latents_dir: audio_latents
+    latents_dir: audio_latents{voice * export.voices}
 optimization:
   learning_rate: 0.0001
   steps: 2000

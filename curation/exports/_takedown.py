@@ -10,6 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.exports._frames import Lengths
+from faceloom.curation.exports._references.losing import clips_that_lose, marked_as_lost
+from faceloom.curation.exports._references.origins import has_origins
 from faceloom.curation.exports.outcomes import (
     drivers_of,
     fragment_path,
@@ -33,35 +35,39 @@ _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
 class Loss:
     """The ``clips`` that a part of an export loses. If it is ``cut_again``, these are all that it has.
 
-    Only ``exported`` of them have files; the others were left out, or failed.
+    Only ``exported`` of them have files; the others were left out, or failed. Those that are ``bereft`` stay in the
+    dataset, but have their reference image or voice from what goes. They keep a row, by which the next run cuts them again.
     """
 
     part: int
     clips: frozenset[str]
     cut_again: bool
     exported: int
+    bereft: frozenset[str] = frozenset()
 
 
 def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Loss]:
     """What must go from the export ``out``. Raises :class:`UserError` if a table cannot be read."""
     taken_down, losses = kept_out(dataset), []
     worse = _values(left_out(read_copies(dataset)), "clip_id")
+    losing = clips_that_lose(dataset, out, parts)
     for part in _committed(out, parts):
         (ledger,) = read_fragments([ledger_path(dataset, part)], list(COLUMNS))
         ledger, rows = taken_down.without(ledger), read_fragment(out, part)
-        stays = pc.is_in(rows["clip_id"], ledger["clip_id"].combine_chunks())
+        bereft = losing.get(part, frozenset())
+        stays = pc.is_in(rows["clip_id"], pa.array(_values(ledger, "clip_id") - bereft, pa.string()))
         left, gone = rows.filter(stays), rows.filter(pc.invert(stays))
         # A clip that stays may have its reference picture, or its other video, from what goes.
-        cut_again = (
-            "reference" in target.parts and bool(_values(left, "source_key") & _values(gone, "source_key"))
-        ) or (target.paired and _driven_by(taken_down, left, _values(ledger, "dataset")))
+        untraced = "reference" in target.parts and not has_origins(rows)
+        cut_again = (untraced and bool(_values(left, "source_key") & _values(gone, "source_key"))) or (
+            target.paired and _driven_by(taken_down, left, _values(ledger, "dataset"))
+        )
         # A copy that stays takes the place of a better one that goes.
         cut_again = cut_again or any(is_copy(row) and row["clip_id"] not in worse for row in left.to_pylist())
         if cut_again or len(gone):
             lost = rows if cut_again else gone
-            losses.append(
-                Loss(part, _values(lost, "clip_id"), cut_again, lost["outcome"].to_pylist().count("exported"))
-            )
+            exported = lost["outcome"].to_pylist().count("exported")
+            losses.append(Loss(part, _values(lost, "clip_id"), cut_again, exported, bereft))
     return losses
 
 
@@ -73,15 +79,15 @@ def remove_losses(
     An ``unfinished`` export also loses the files of clips that it has not committed, because nothing says whose they are.
     """
     gone = {clip for loss in losses for clip in loss.clips}
-    known = {clip for part in _committed(out, parts) for clip in _values(read_fragment(out, part), "clip_id")}
+    known = _known(out, parts)
     remove_files(out, target, lambda clip: clip in gone or (unfinished and clip not in known), packed=bool(losses))
     # Rows go after their files, so that an interrupted removal finds the same losses again.
     for loss in losses:
         if loss.cut_again:
             fragment_path(out, loss.part).unlink()
         else:
-            rows = read_fragment(out, loss.part)
-            left = rows.filter(pc.invert(pc.is_in(rows["clip_id"], pa.array(loss.clips))))
+            rows = marked_as_lost(read_fragment(out, loss.part), loss.bereft)
+            left = rows.filter(pc.invert(pc.is_in(rows["clip_id"], pa.array(loss.clips - loss.bereft, pa.string()))))
             write_table(fragment_path(out, loss.part), with_drivers(left, drivers_of(rows) or {}))
     for place in (out, fragment_path(out, 0).parent):
         remove_temporaries(place)
@@ -102,6 +108,16 @@ def remove_files(out: Path, target: Target, goes: Callable[[str], bool], *, pack
         for name in file_names(out / folder):
             if (named := _OF_CLIP.match(name)) and goes(named[1]):
                 (out / folder / name).unlink()
+
+
+def remove_uncommitted(out: Path, target: Target, parts: int) -> None:
+    """Delete the files of the clips that have no row."""
+    known = _known(out, parts)
+    remove_files(out, target, lambda clip: clip not in known, packed=False)
+
+
+def _known(out: Path, parts: int) -> set[str]:
+    return {clip for part in _committed(out, parts) for clip in _values(read_fragment(out, part), "clip_id")}
 
 
 def _committed(out: Path, parts: int) -> list[int]:

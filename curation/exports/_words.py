@@ -9,7 +9,7 @@ from faceloom.curation._audio.said import CONFIDENCE_COLUMN, LANGUAGE_COLUMN, TR
 from faceloom.curation._measured import measured_rows
 from faceloom.errors import UserError
 
-__all__ = ["Transcript", "Word", "prompt", "quotes_chinese", "tells_speech", "transcripts"]
+__all__ = ["Transcript", "Word", "prompt", "quotes_chinese", "tells_speech", "transcripts", "with_references"]
 
 _CODES = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "
@@ -77,6 +77,30 @@ def prompt(convention: str | None, caption: str, said: Transcript | None) -> str
     if "subject_definitions:" in text:
         return _H3_FIELD_WITH_REFERENCES.sub(r"\n\n\1\n", text).strip()
     return _H3_FIELD.sub(r"\n\n\1", text).strip()
+
+
+def with_references(text: str, *, voice: bool) -> str:
+    """A :func:`prompt` for MiniMax-H3 in its form for clips with a picture of the person, and maybe with their ``voice``.
+
+    One that defines its own subjects stays as it is.
+    """
+    if "subject_definitions:" in text:
+        return text
+    text = text.replace("integrated_multimodal_description:", "").strip()
+    text = re.sub(rf"({_H3_LATER_FIELDS.pattern}) ?", r"\1\n", text.replace("The person (S1)", "<Subject 1> (S1)"))
+    lines = [
+        "subject_definitions:",
+        "<Subject 1> is the person in <Picture 1>.",
+        *["<Audio 1> is the voice-timbre reference for <Subject 1> (S1)."] * voice,
+        "\nsummary:",
+        f"[reference generation{' + audio reference' * voice}] The target video shows <Subject 1>.",
+        "\nretention_analysis:",
+        "<Subject 1> (appears in [Shot 1]): partially_preserved - the identity is retained; pose and clothes may differ.",
+        *["<Audio 1>: reference - <Subject 1> speaks other words with the timbre of <Audio 1>."] * voice,
+        "\ndetailed_description:",
+        text if "[Shot 1]" in text else f"[Shot 1] {text}",
+    ]
+    return "\n".join(lines)
 
 
 def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:

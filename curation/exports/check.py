@@ -16,6 +16,7 @@ import numpy as np
 
 from faceloom.curation.exports._frames import Frames
 from faceloom.curation.exports._listening import listen
+from faceloom.curation.exports._references.faults import mixed_fault, references_faults, voice_reference_faults
 from faceloom.curation.exports._repeats import repeat_fault
 from faceloom.curation.exports._tracks import OfVoice, track_faults
 from faceloom.curation.exports._voice_faults import voice_faults
@@ -58,6 +59,7 @@ def check(
     """
     _skim.cache_clear()  # files may have changed since the last check
     shapes: dict[tuple[int, int], str] = {}
+    by_references: dict[bool, str] = {}
     trial = DecordTrial(target.loader.broken) if decord else None
     try:
         for listing in listings(given, target, frames):
@@ -67,6 +69,8 @@ def check(
                     if row.cells is None
                     else (*_faults(row.cells, listing, speech), *_of_shape(row, listing, shapes))
                 )
+                if target.loader.references and row.cells:
+                    faults += tuple(mixed_fault(row.cells, _name(row, listing), by_references))
                 if trial and row.cells:
                     faults += tuple(_of_decord(row.cells, listing, trial))
                 if repeats and row.cells:
@@ -163,6 +167,8 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
                 # The text before the last semicolon says what is wrong. The remedy after it is for other commands.
                 what = str(error).rpartition(";")[0] or str(error)
                 yield Fault(f"{column}: {what}", loader.broken, "restore the file or delete the row")
+    if loader.references:
+        yield from references_faults(cells, listing._folder, first and first.path, of_voice)
 
 
 def _of_shape(row: Row, listing: Listing, shapes: dict[tuple[int, int], str]) -> Iterator[Fault]:
@@ -299,6 +305,8 @@ def _of_other(
             yield fault
         else:
             yield from of_voice(path, column, least / listing.fps)
+    elif part == "voice":
+        yield from voice_reference_faults(path, column, video and video.path, of_voice)
     elif part == "points":
         yield from _of_points(column, path, video)
     elif part == "reference":

@@ -5,7 +5,7 @@ import wave
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, cast
 
@@ -21,19 +21,28 @@ from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
 from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
+from faceloom.curation.exports._references.origins import Candidates, Kind, Origin, cells
+from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._repeats import share_foreseen, share_in, too_few_frames
-from faceloom.curation.exports._words import Transcript, prompt
+from faceloom.curation.exports._timeline import (
+    SourceChangedError,
+    UnfitError,
+    as_curated,
+    on_timeline,
+    shown_frames,
+    window_of,
+    with_audio,
+)
+from faceloom.curation.exports._words import Transcript, prompt, with_references
 from faceloom.curation.exports.drivers import Driver, same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak
-from faceloom.curation.footage._sizes import same_shape
-from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, sample_indices
+from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.landmarks.record import dequantise
@@ -48,17 +57,8 @@ from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
 _USUAL = SampleVideoConfig()
-_MOVED_S = 0.001
 _REFERENCE_META = "reference.json"
 """In the entries of a clip: the ``meta.json`` of the sample that its ``reference.jpg`` is from."""
-
-
-class UnfitError(Exception):
-    """Nothing is wrong with the clip, but a trainer cannot use it. The message says why."""
-
-
-class SourceChangedError(Exception):
-    """The source is not the file that was curated."""
 
 
 @dataclass(frozen=True)
@@ -78,6 +78,8 @@ class KeptClip:
     """Why the clip is left out, if that is known before it is cut."""
     one_voice: bool = False
     """Whether it is also left out if it is longer than its sample, and has another voice there."""
+    _candidates: Candidates | None = None
+    """For its reference image and voice; None if the export does not say where those are from."""
 
 
 @dataclass(frozen=True)
@@ -93,6 +95,7 @@ class Cut:
     size: tuple[int, int] | None = None
     _written: Written | None = None
     frames: int | None = None
+    _origins: Mapping[Kind, Origin] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -145,6 +148,7 @@ class ClipCutter:
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
         self._poses = Poses() if _has_skeleton(target) else None
+        self._taker = Taker(self._root, storage, shapes, self._reframer)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
@@ -162,20 +166,28 @@ class ClipCutter:
                 track = None if target.track is None else self._sound(take, 0, *target.track)
                 if "sound" in target.parts:
                     self._write_sound(take)
+                voice = self._voice(take)
             with clock.step("driver"):
                 if target.paired:
                     self._write_driver(take)
             with clock.step("cut"):
                 written = self._copy_or_write_videos(take, track)
                 self._discard_if_it_stutters(take)
-                if "reference" in target.parts:
-                    self._write_reference(take)
+                origins: dict[Kind, Origin] = {}
+                if "reference" in target.parts and (origin := self._write_reference(take)):
+                    origins["reference"] = origin
+                if voice is not None:
+                    sound, rate, origins["voice"] = voice
+                    _write_wav(self._path("voice", kept), sound, rate)
                 start_s = take.sound_start_s
                 said = kept.said and kept.said.between(start_s, start_s + take.frames / target.fps)
-                kept = replace(kept, caption=prompt(target.speech, kept.caption, said), said=said)
+                text = prompt(target.speech, kept.caption, said)
+                if target.names_references:
+                    text = with_references(text, voice=voice is not None)
+                kept = replace(kept, caption=text, said=said)
                 if target.loader.beside:
-                    self._write_caption(replace(take, kept=kept))
-            return Cut(kept, size=take.crop.size, _written=written, frames=take.frames), None
+                    self._write_caption(replace(take, kept=kept), origins)
+            return Cut(kept, size=take.crop.size, _written=written, frames=take.frames, _origins=origins), None
         except UnfitError as error:
             return Cut(kept, unfit=str(error)), None
         except Exception as error:
@@ -185,6 +197,7 @@ class ClipCutter:
 
     def _close(self) -> None:
         self._sources.close()
+        self._taker.close()
 
     def _path(self, part: Part, kept: KeptClip) -> Path:
         return self._out / self._target.file(part, kept.clip_id)
@@ -194,11 +207,11 @@ class ClipCutter:
     ) -> AbstractContextManager[Mp4Writer]:
         return _video(self._path(part, kept), self._target.fps, self._compression, sound, rate)
 
-    def _bytes(self, kept: KeptClip, field: str) -> bytes:
-        return read_field(tar_path(self._root, kept.part), kept.entries[field])
+    def _bytes(self, kept: KeptClip, name: str) -> bytes:
+        return read_field(tar_path(self._root, kept.part), kept.entries[name])
 
-    def _field(self, kept: KeptClip, field: str) -> Any:
-        return decode_field(field, self._bytes(kept, field))
+    def _field(self, kept: KeptClip, name: str) -> Any:
+        return decode_field(name, self._bytes(kept, name))
 
     def _take(self, kept: KeptClip, source: LocalSource, clock: StepClock) -> _Take:
         """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
@@ -211,9 +224,9 @@ class ClipCutter:
         with clock.step("probe"):
             probed = self._sources.probe(path)
             if Hearing.of_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
-                probed = self._with_audio(kept.clip, probed, meta["audio_file_bytes"], clock)
-            sample, meta = _on_timeline(sample, probed), _on_timeline(meta, probed)
-            probed = _as_curated(probed, meta)
+                probed = with_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
+            sample, meta = on_timeline(sample, probed), on_timeline(meta, probed)
+            probed = as_curated(probed, meta)
             shown = shown_frames(probed, meta, target.fps, self._lengths[0])
             frames = max(each for each in self._lengths if each <= len(shown))
             shown = shown[: frames + later_by(target)]
@@ -226,15 +239,6 @@ class ClipCutter:
                 if unfit:
                     raise UnfitError(unfit)
         return _Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
-
-    def _with_audio(self, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
-        """``probed`` with the audio file that had ``size`` bytes when it was curated."""
-        probed = self._sources.with_audio(clip, probed, clock)
-        if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
-            raise SourceChangedError(
-                f"{clip.audio_path} is not the audio that was curated; restore that file, or curate this one"
-            )
-        return probed
 
     def _judge_repeats(self, share: float) -> None:
         """Raise :class:`UnfitError` if this ``share`` of repeated frames is too large."""
@@ -346,38 +350,52 @@ class ClipCutter:
 
     def _write_sound(self, take: _Take) -> None:
         """Write the audio as mono at 16 kHz, if there is any."""
-        kept, sound = take.kept, self._sound(take, self._target.delay, SOUND_RATE, 1)
-        if sound is None:
-            return
-        codes = np.clip(np.round(sound[0] * 32767), -32768, 32767).astype("<i2")
-        with replacement(self._path("sound", kept)) as stream, wave.open(stream, "wb") as writer:
-            writer.setnchannels(1)
-            writer.setsampwidth(2)
-            writer.setframerate(SOUND_RATE)
-            writer.writeframes(codes.tobytes())
+        if (sound := self._sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
+            _write_wav(self._path("sound", take.kept), sound, SOUND_RATE)
 
-    def _write_reference(self, take: _Take) -> None:
-        path, data = self._path("reference", take.kept), self._bytes(take.kept, "reference.jpg")
-        if self._shapes is not None:
-            quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
-            data = cv2.imencode(path.suffix, self._reference(take)[..., ::-1], quality)[1].tobytes()
-        elif path.suffix == ".png":
-            data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
-        write_atomic(path, data)
+    def _voice(self, take: _Take) -> tuple[NDArray[np.float32], int, Origin] | None:
+        """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
+        target, candidates = self._target, take.kept._candidates
+        if "voice" not in target.parts or target.track is None or candidates is None:
+            return None
+        own_s, rate = (take.sound_start_s, take.sound_start_s + take.frames / target.fps), target.track[0]
+        found = self._taker.voice(take.kept.clip, own_s, candidates, rate)
+        if found is None and not target.names_references:
+            raise UnfitError("no other clip has the person's voice alone")
+        return found and (found[0], rate, found[1])
 
-    def _reference(self, take: _Take) -> NDArray[np.uint8]:
-        """The reference frame of another sample of the person, if its crop has the clip's size; else the clip's own."""
-        other = decode_field("meta.json", self._bytes(take.kept, _REFERENCE_META))
+    def _write_reference(self, take: _Take) -> Origin | None:
+        """Returns where it is from, if the export is to say that."""
+        kept, path = take.kept, self._path("reference", take.kept)
+        found = kept._candidates and self._taker.image(kept.clip_id, kept._candidates, take.crop.size, self._target.fps)
+        if found is None and self._shapes is None:
+            data = self._bytes(kept, "reference.jpg")
+            if path.suffix == ".png":
+                data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
+            write_atomic(path, data)
+            return kept._candidates and _of_same_shot(
+                take, other := self._near(kept), _reference_at(other, take.probed)
+            )
+        image, origin = found or self._reference(take)
+        quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
+        write_atomic(path, cv2.imencode(path.suffix, image[..., ::-1], quality)[1].tobytes())
+        return kept._candidates and origin
+
+    def _near(self, kept: KeptClip) -> Any:
+        return decode_field("meta.json", self._bytes(kept, _REFERENCE_META))
+
+    def _reference(self, take: _Take) -> tuple[NDArray[np.uint8], Origin]:
+        """The reference frame of another sample of the track, if its crop has the clip's size; else the clip's own."""
+        other = self._near(take.kept)
         crop = stored_frame(other) if self._reframer is None else None
         if crop is None or crop.size != take.crop.size or other["source_wh"] != take.meta["source_wh"]:
             other, crop = self._field(take.kept, "meta.json"), take.crop
-        time_s = _on_timeline(other, take.probed)["pts_s"][other["reference_frame"]]
-        at = int(np.abs(take.probed.pts_s - time_s).argmin())
+        at = _reference_at(other, take.probed)
         if crop is take.crop:
             at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
-        return render_window(next(FrameReader(take.probed).frames([at])), crop)
+        return render_window(next(FrameReader(take.probed).frames([at])), crop), _of_same_shot(take, other, at)
 
-    def _write_caption(self, take: _Take) -> None:
+    def _write_caption(self, take: _Take, origins: Mapping[Kind, Origin]) -> None:
         """Write the file beside the video. If the target asks for it, it also says what the video shows of which source."""
         kept, probed, shown, meta, crop = take.kept, take.probed, take.shown, take.meta, take.crop
         path = self._path("caption", kept)
@@ -398,6 +416,7 @@ class ClipCutter:
                 "end_s": end_s,
                 "source_wh": meta["source_wh"],
                 "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
+                **cells(origins),
             }
             if kept.said is not None:
                 known |= {"transcript": kept.said.understood, "language": kept.said.language}
@@ -406,6 +425,16 @@ class ClipCutter:
 
 CutWorker: Any = ray.remote(ClipCutter)
 """:class:`ClipCutter` as a Ray actor. ``cut`` is called with ``num_returns=2``, as the engine requires."""
+
+
+def _reference_at(meta: dict[str, Any], probed: Probe) -> int:
+    """The number in the source of a sample's reference frame."""
+    return int(np.abs(probed.pts_s - on_timeline(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
+
+
+def _of_same_shot(take: _Take, meta: dict[str, Any], at: int) -> Origin:
+    time_s = float(take.probed.pts_s[at] - take.probed.pts_s[0])
+    return Origin(meta["clip_id"], take.kept.clip.source_key, time_s, "the same shot")
 
 
 def _has_skeleton(target: Target) -> bool:
@@ -435,6 +464,16 @@ def _video(
         yield writer
 
 
+def _write_wav(path: Path, sound: NDArray[np.float32], rate: int) -> None:
+    """Write ``sound[channels, N]`` with 16 bits."""
+    codes = np.clip(np.round(sound.T * 32767), -32768, 32767).astype("<i2")
+    with replacement(path) as stream, wave.open(stream, "wb") as writer:
+        writer.setnchannels(len(sound))
+        writer.setsampwidth(2)
+        writer.setframerate(rate)
+        writer.writeframes(codes.tobytes())
+
+
 def write_black(out: Path, fps: int, frames: int) -> None:
     """Write the black video that stands for body poses in exports that a released version began, 480×720."""
     with _video(out / BLACK, fps, _USUAL) as video:
@@ -449,68 +488,3 @@ def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:
         return meta
     longer: dict[str, Any] = meta["longer"]
     return {**meta, **longer, "n_valid": len(longer["pts_s"])}
-
-
-def _on_timeline(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
-    """``meta`` with the times that its frames have in ``probed``. Earlier versions counted joined recordings differently."""
-    if not probed.joined or meta.get("source_joined"):
-        return meta
-
-    def times_s(clock: Clock | None) -> NDArray[np.float64]:
-        with open_footage(probed.path) as container:
-            stream = _pictures(container)
-            assert stream is not None
-            ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
-            return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
-
-    then = times_s(Clock())
-    moved = times_s(None) - then
-    return {**meta, "pts_s": [time + moved[np.abs(then - time).argmin()] for time in meta["pts_s"]]}
-
-
-def _sizes_of(probed: Probe) -> set[tuple[int, int]]:
-    return {(part.width, part.height) for part in probed.parts} | {(probed.width, probed.height)}
-
-
-def _as_curated(probed: Probe, meta: dict[str, Any]) -> Probe:
-    """``probed`` at the size that the sample was cut from, if the file has several.
-
-    Raises :class:`UnfitError` if an earlier version stretched the sample's frames to that size.
-    """
-    width, height = meta["source_wh"]
-    if len(probed.parts) < 2 or (width, height) not in _sizes_of(probed):
-        return probed
-    first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _MOVED_S)
-    parts = {_part_at(probed, index) for index in range(first, last + 1)}
-    if not all(same_shape((part.width, part.height), (width, height)) for part in parts):
-        raise UnfitError("was distorted where its source changes shape; curate it again")
-    return replace(probed, width=width, height=height)
-
-
-def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> NDArray[np.int64]:
-    """The numbers of the source frames that are nearest to the instants of a video at ``fps``, at least ``frames`` many.
-
-    The video begins with the sample, and could go on to its end. Raises :class:`SourceChangedError` if the source has other
-    frames than when it was curated, and :class:`UnfitError` if the sample is too short.
-    """
-    times = np.array(meta["pts_s"][: meta["n_valid"]])
-    ends = [int(np.abs(probed.pts_s - time).argmin()) for time in (times[0], times[-1])]
-    same = tuple(meta["source_wh"]) in _sizes_of(probed)
-    if not same or np.abs(probed.pts_s[ends] - times[[0, -1]]).max() > _MOVED_S:
-        raise SourceChangedError(
-            f"{probed.path} is not the file that was curated: it has other frames; restore that file, or curate this one"
-        )
-    if "last_pts_s" in meta:
-        ends[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _MOVED_S)) - 1
-    shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)
-    if len(shown) < frames:
-        raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
-    return np.asarray(shown)
-
-
-def window_of(meta: dict[str, Any]) -> CropWindow:
-    """The crop of a sample. Raises :class:`UnfitError` if it has black bars, which a model would learn to draw."""
-    x, y, w, h = meta["crop_xywh"]
-    if list(meta["valid_x0x1"]) != [0, WIDTH]:
-        raise UnfitError("has black bars")
-    return CropWindow(x, y, w, h, meta["crop_mode"], (x, x + w))

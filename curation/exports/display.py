@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
+from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import IS_COPY, fragment_path
 from faceloom.curation.exports.plan import ExportPlan
@@ -27,12 +28,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     reasons: Counter[str] = Counter()
     sizes: Counter[tuple[int, int]] = Counter()
     lengths: Counter[int] = Counter()
+    places: Counter[tuple[Kind, Place]] = Counter()
     failed: list[dict[str, str]] = []
     with_words = in_chinese = 0
     for table in outcomes:
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
         rows = table.filter(pc.equal(table["outcome"], "exported"))
+        places += places_in(rows)
         if plan.target.speech is not None:
             with_words += sum(map(tells_speech, rows["caption"].to_pylist()))
             in_chinese += sum(map(quotes_chinese, rows["caption"].to_pylist()))
@@ -52,6 +55,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield "  frames: " + ", ".join(f"{lengths[each]} of {each}" for each in sorted(lengths, reverse=True))
     if sizes:
         yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
+    yield from (f"  {line}" for line in place_lines(places, counts["exported"]))
     yield from (f"  left out: {line}" for line in _reason_lines(reasons))
     if "has black bars" in reasons:
         yield "  with --size 480p, square and upright footage is exported in its own shape"

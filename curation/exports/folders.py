@@ -35,6 +35,8 @@ class Listing:
     """None if the trainer's configuration is not known, or keeps the shape of each video."""
     longer: tuple[int, ...] = ()
     """Further lengths, ascending. A video is trained in the longest that it has."""
+    _folder: Path = Path()
+    """That of musubi-tuner's list, which the paths of references are relative to."""
 
     @classmethod
     def _of(
@@ -198,7 +200,7 @@ def _datasets(path: Path, target: Target, asked: Lengths | None) -> Iterator[Lis
             # The versions that have MiniMax-H3 also look beside the list.
             first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
             root = root if Path(str(first.get("video_path"))).exists() else source.parent
-        yield Listing._of(rows, reader, needed, rate, root)
+        yield replace(Listing._of(rows, reader, needed, rate, root), _folder=source.parent)
 
 
 def exported_frames(folder: Path, trainer: str) -> tuple[int | Lengths | None, int | None]:

@@ -85,6 +85,8 @@ class Loader:
     """Whose kind of configuration names its folders."""
     several_lengths: bool = False
     """Whether it has buckets of frames, so that videos of several lengths are each trained on whole."""
+    references: bool = False
+    """Whether a row of its list may have ``references``: images, videos and audio that the prompt names."""
 
 
 AT_START = "stops at its start"
@@ -155,6 +157,7 @@ MUSUBI_H3 = replace(
     mute=_PICTURE_ONLY,
     short_sound="stops",
     audio_column="audio_path",
+    references=True,
     sidecars=frozenset({".aac", ".flac", ".m4a", ".mp3", ".ogg", ".opus", ".wav"}),
 )
 LTX2 = Loader(

@@ -9,6 +9,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.exports._frames import Lengths, parse_frames
+from faceloom.curation.exports._references import origins
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, write_lists
 from faceloom.errors import UserError
@@ -41,10 +42,13 @@ def fragment_path(out: Path, part: int) -> Path:
     return out / "outcomes" / f"{part_name(part)}.parquet"
 
 
-def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = False, several: bool = False) -> None:
+def write_fragment(
+    out: Path, part: int, cuts: Sequence[Cut], sized: bool = False, several: bool = False, traced: bool = False
+) -> None:
     """Write the fragment of ``part``, whole or not at all.
 
-    An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip.
+    An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip. One that
+    is ``traced`` says where reference images and voices are from.
     """
     rows = []
     for cut in cuts:
@@ -60,10 +64,12 @@ def write_fragment(out: Path, part: int, cuts: Sequence[Cut], sized: bool = Fals
                 "caption": cut.clip.caption,
                 **dict(zip(_SIZE, cut.size or (), strict=False)),
                 "frames": cut.frames,
+                **origins.cells(cut._origins),
             }
         )
     numbers = [*_SIZE] * sized + ["frames"] * several
-    table = pa.Table.from_pylist(rows, pa.schema([*SCHEMA, *((name, pa.int32()) for name in numbers)]))
+    fields = [*SCHEMA, *((name, pa.int32()) for name in numbers), *origins.FIELDS * traced]
+    table = pa.Table.from_pylist(rows, pa.schema(fields))
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
     write_table(fragment_path(out, part), with_drivers(table, drivers))
@@ -128,4 +134,6 @@ def _frames_by_clip(out: Path, parts: Iterable[int]) -> dict[str, int]:
 def write_lists_of(out: Path, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
     """Write the trainer's lists and settings for the exported clips of these parts."""
     frames_of = _frames_by_clip(out, parts) if len(parse_frames(frames)) > 1 else None
-    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts), frames_of)
+    voices = (read_fragment(out, part).select(["clip_id", "voice_sample"]) for part in parts if target.names_references)
+    voiced = {clip for rows in voices for clip in rows.drop_null()["clip_id"].to_pylist()}
+    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts), frames_of, voiced)

@@ -19,6 +19,9 @@ from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._copies import find_changes
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
+from faceloom.curation.exports._references.choosing import Chooser
+from faceloom.curation.exports._references.losing import parts_to_cut_again
+from faceloom.curation.exports._references.voices import OPTION, refuse_voices, with_voices
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
@@ -30,8 +33,10 @@ from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.runtime._runner import unwritable
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._format.people import PEOPLE_NAME
 from faceloom.shards._format.receipts import COLUMNS, kept_out, told_of
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import make_folder, read_bytes
@@ -71,6 +76,10 @@ class ExportRecord(SealedRecord):
     """Whether a model that trains on audio also gets listeners, and people who speak at once."""
     shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
     """The other lengths that a clip may have, ascending."""
+    references: bool = Field(False, exclude_if=lambda references: not references)
+    """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
+    voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
+    """Whether clips come with their person's voice from another clip."""
 
     @property
     def lengths(self) -> Lengths:
@@ -81,6 +90,7 @@ class ExportRecord(SealedRecord):
     def target(self) -> Target:
         """What the trainer reads."""
         target = target_of(self.trainer, self.fps)
+        target = with_voices(target) if self.voice_references else target
         silent = target.together and self.crops is None
         return replace(target, skeleton=self.skeleton, track=None if silent else target.track)
 
@@ -121,10 +131,17 @@ class ExportPlan:
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
         """The kept clips of each part that is not done. Raises :class:`UserError` if the dataset is damaged."""
         config = recorded_config(DatasetRecord.load(self.dataset).config)
+        chooser = (
+            Chooser(self.dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
+        )
         for part in range(self.parts):
             if part not in self.done:
                 only = None if self.chosen is None else self.chosen[part]
-                clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only)
+                hidden = () if chooser is None else chooser.barred(part)
+                clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only, hidden)
+                if chooser is not None:
+                    candidates = chooser.candidates(part)
+                    clips = [replace(clip, _candidates=candidates[clip.clip_id]) for clip in clips]
                 if self.target.hears:
                     reasons = unfit_audio(self.dataset, part, config)
                     alone = not self.record.other_voices
@@ -146,6 +163,7 @@ def prepare(
     framing: str | None = None,
     selection: Selection | None = None,
     other_voices: bool = False,
+    voice_references: bool = False,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. What was taken down since an earlier run is removed.
 
@@ -154,12 +172,15 @@ def prepare(
     of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
     ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
     stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
+    With ``voice_references``, each clip comes with its person's voice from another clip.
     """
     target = target_of(trainer, fps)
     refuse_unpaired(trainer, target, pairs)
     base = DatasetRecord.load_complete(dataset)
     drivers = Drivers(pairs) if target.paired and pairs is not None else None
     config = recorded_config(base.config)
+    if voice_references:
+        refuse_voices(trainer, dataset, config)
     crops = crops_of(target, size, framing, config.export)
     lengths = _lengths_in(trainer, target, frames, config, window_seconds(config))
     if crops is not None:
@@ -170,6 +191,8 @@ def prepare(
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
+    references = voice_references or ("reference" in target.parts and (dataset / PEOPLE_NAME).is_file())
+    record = record.model_copy(update={"references": references, "voice_references": voice_references})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     record = _continued(dataset, base, out, record)
@@ -177,6 +200,8 @@ def prepare(
         with Lease(lease_path(out), "export"):
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
+    if record.references and (again := parts_to_cut_again(dataset, out, base.manifest.blocks)):
+        record = _reopened(out, record, again)
     done = frozenset(part for part in range(base.manifest.blocks) if fragment_path(out, part).is_file())
     chosen, choice = None, None
     if selection is not None:
@@ -208,6 +233,19 @@ def prepare(
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
     return replace(plan, _copies=copies.reasons)
+
+
+def _reopened(out: Path, record: ExportRecord, parts: Collection[int]) -> ExportRecord:
+    """Take back the commits of these ``parts``. Returns the record of the export, which is incomplete then."""
+    record = record.model_copy(update={"complete": False})
+    with Lease(lease_path(out), "export"):
+        try:
+            record.write(out / RECORD)
+            for part in parts:
+                fragment_path(out, part).unlink(missing_ok=True)
+        except OSError as error:
+            raise unwritable(out, error) from None
+    return record
 
 
 def _chosen(
@@ -252,7 +290,8 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
             record.model_copy(update={"complete": False}).write(out / RECORD)
             remove_losses(out, target, record.lengths, parts, losses, unfinished=not is_whole())
         forget_taken_down(dataset, out)
-        record.model_copy(update={"dataset": base.checksum, "complete": is_whole()}).write(out / RECORD)
+        complete = is_whole() and not any(loss.bereft for loss in losses)
+        record.model_copy(update={"dataset": base.checksum, "complete": complete}).write(out / RECORD)
     except OSError as error:
         raise UserError(
             f"cannot change {out}: {error.strerror}; free some space or fix its permissions, then run the same command again"
@@ -327,7 +366,10 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
         )
     if before.dataset in base.continues:
         before = before.model_copy(update={"dataset": record.dataset, "complete": False})
-    if before.model_copy(update={"complete": False, "skeleton": record.skeleton}) != record:
+    if (
+        before.model_copy(update={"complete": False, "skeleton": record.skeleton, "references": record.references})
+        != record
+    ):
         sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"
         shape = (
             f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
@@ -337,6 +379,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             where += f" with {before.selection}" if before.selection else " without caps or --take"
         if before.other_voices != record.other_voices:
             where += " with --other-voices" if before.other_voices else " without --other-voices"
+        if before.voice_references != record.voice_references:
+            where += f" with {OPTION}" if before.voice_references else f" without {OPTION}"
         raise UserError(
             f"{out} holds another export: {in_words(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
             "another state of the dataset; choose another --out"
@@ -345,16 +389,24 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
 
 
 def kept_clips(
-    dataset: Path, part: int, caption: str, drivers: Drivers | None = None, only: Collection[str] | None = None
+    dataset: Path,
+    part: int,
+    caption: str,
+    drivers: Drivers | None = None,
+    only: Collection[str] | None = None,
+    hidden: Collection[str] = (),
 ) -> list[KeptClip]:
-    """The kept clips of a part, or ``only`` these, in the order of its tar. Those without a caption get ``caption``."""
+    """The kept clips of a part, or ``only`` these, in the order of its tar. Those without a caption get ``caption``.
+
+    No other clip has its ``reference.jpg`` from one that is ``hidden``.
+    """
     (ledger,) = read_fragments([ledger_path(dataset, part)], _COLUMNS)
     taken_down = kept_out(dataset)
     barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
     ledger = ledger.filter(pc.equal(ledger["outcome"], "kept"))
     rows = [row for row in taken_down.without(ledger).to_pylist() if only is None or row["clip_id"] in only]
     captions = caption_texts(dataset, part, rows)
-    references = _references(rows)
+    references = {clip: clip for clip in hidden} | _references([row for row in rows if row["clip_id"] not in hidden])
     words = transcripts(dataset, part, [row["clip_id"] for row in rows])
     for clip_id in shared_audio(dataset, part):  # a transcript that was added later has the words of somebody else
         words.pop(clip_id, None)

@@ -8,6 +8,7 @@ import ray
 
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._copies import find_changes
+from faceloom.curation.exports._takedown import remove_uncommitted
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, ExportPlan
@@ -54,6 +55,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             try:
                 # Only when a better clip has been cut is it known whether its copy is needed.
                 while self._follow_copies():
+                    self._forget_references()
                     self._engine(resources).run()
                     self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
             finally:
@@ -80,6 +82,15 @@ class ExportRunner(Runner[KeptClip, Cut]):
             self.progress = Progress(plan.samples, samples_done)
         return len(self._plan.done) < plan.parts
 
+    def _forget_references(self) -> None:
+        """A clip that is cut again may get other references. No row would say whose the earlier ones and their latents are."""
+        plan = self._plan
+        try:
+            if plan.record.references:
+                remove_uncommitted(plan.out, plan.target, plan.parts)
+        except OSError as error:
+            raise unwritable(plan.out, error) from None
+
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""
         return kept.clip.source_key
@@ -100,7 +111,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             self._checksums.write(part, cuts)
             self._copied += sum(cut._written.copied for cut in cuts if cut._written)
         plan = self._plan
-        write_fragment(plan.out, part, cuts, sized=plan.shapes is not None, several=bool(plan.record.shorter))
+        write_fragment(plan.out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         plan, pool = self._plan, WorkersConfig()

@@ -35,16 +35,17 @@ from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption"]
+Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice"]
 """What a model reads of a clip.
 
 - ``face``: a video of the face alone, 512×512
 - ``pose``: a video of the skeleton. Without :attr:`Target.skeleton` it is null, or else :data:`BLACK` for all clips
 - ``points``: the skeleton's points, as a NumPy file
-- ``reference``: a picture of the person, from another sample of the clip if there is one
+- ``reference``: a picture of the person, from another sample if there is one
 - ``sound``: mono at 16 kHz
 - ``driver``: a video of somebody else who moves in the same way at the same time
 - ``driver_caption``: what that shows. Nobody has said it, so it is :data:`CAPTION`
+- ``voice``: the person's speech in another clip, at the rate of the video's track
 """
 
 TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
@@ -92,7 +93,7 @@ class Target:
     together: bool = False
     """Whether all files of a clip lie side by side, and the caption's file also says where the clip comes from."""
     optional: Mapping[str, Part] = field(default_factory=dict)
-    """Columns that the model can do without. Exports leave them out, and lists that have them are checked with them."""
+    """Columns that the model can do without. Exports have them only if asked. Lists that have them are checked with them."""
     sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: _sizes.WAN)
     """The model's own sizes, by the name that ``--size`` takes: landscape, upright and square."""
     takes_samples: bool = True
@@ -122,6 +123,13 @@ class Target:
     """Folders of the export that the trainer fills with latents, also in subfolders, in files named after the clip's id."""
     packed_caches: tuple[str, ...] = ()
     """The same where the latents of many clips share a file."""
+    pose_on_reference: bool = False
+    """Whether the model lays the pose video over the reference image, which must therefore be of the clip's own shot."""
+
+    @property
+    def names_references(self) -> bool:
+        """Whether each clip has its own list of references, which its prompt names."""
+        return self.loader.references and "reference" in self.parts
 
     @property
     def hears(self) -> bool:
@@ -206,6 +214,8 @@ class Target:
             return ["delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"]
         if self.size_arguments is _recipes.nemo_sizes and len(set(sizes)) > 1:
             return ["leave out --resolution_preset, which the trainer refuses together with --max_pixels"]
+        if self.names_references:
+            return ["pass the arguments to both caching scripts and to the training, with the Ref2VA weights as --dit"]
         if self.recipe is _recipes.ltx2:
             return [
                 f"the arguments are for process_dataset.py; then set the weights in {out / _recipes.TRAIN_YAML}, and train"
@@ -221,9 +231,8 @@ class Target:
         # An export without clips still gets valid files.
         present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
         family = _sizes.family(present, self.sizes) or present
-        return _recipes.Contents(
-            out.absolute(), out.absolute() / self.folder, lengths, self.fps, present, family, self.multiple
-        )
+        places = out.absolute(), out.absolute() / self.folder
+        return _recipes.Contents(*places, lengths, self.fps, present, family, self.multiple, "voice" in self.parts)
 
     @property
     def parts(self) -> frozenset[Part]:
@@ -250,7 +259,7 @@ class Target:
     def file(self, part: Part, clip_id: str) -> str:
         """The path in the export of a clip's file."""
         endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
-        endings |= {"sound": ".wav", "points": ".npy"}
+        endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy"}
         beside = self.together or part in ("video", "caption")
         return f"{self.folder if beside else part}/{clip_id}{endings.get(part, '.mp4')}"
 
@@ -427,6 +436,7 @@ TARGETS: Mapping[str, Target] = {
         },
         nullable=frozenset({"control_file_path", "face_file_path"}),
         trains_middle=True,
+        pose_on_reference=True,
         **_VIDEOX_SIZES,
     ),
     "videox-fun:s2v": Target(
@@ -474,6 +484,7 @@ TARGETS: Mapping[str, Target] = {
         _LTX2,
         loader=LTX2,
         listing="dataset.json",
+        optional={"reference_audio": "voice"},
         arguments="{out}/dataset.json",
         size_arguments=_recipes.ltx2_sizes,
         recipe=_recipes.ltx2,
@@ -540,15 +551,19 @@ def write_lists(
     clips: Iterable[tuple[str, str]],
     sizes: Mapping[str, Size] | None = None,
     frames_of: Mapping[str, int] | None = None,
+    voiced: Collection[str] = (),
 ) -> None:
     """Write the files of the export that name its videos. ``clips`` yields id and prompt of each.
 
     ``sizes`` has the size of each by its id; without it, all are 720×480. With several lengths, ``frames_of`` has that of
-    each. A configuration that the user has edited stays.
+    each. The clips ``voiced`` have a voice, where not all need one. A configuration that the user has edited stays.
     """
     present: set[Size] = set()
     lengths = parse_frames(frames)
-    by_bucket: dict[tuple[Size, int], list[tuple[str, str]]] = {}
+    by_bucket: dict[tuple[Size, int], list[dict[str, object]]] = {}
+
+    def path_of(part: Part, clip_id: str) -> str:
+        return str(out.absolute() / target.file(part, clip_id))
 
     def rows() -> Iterator[dict[str, Any]]:
         for clip_id, caption in clips:
@@ -574,7 +589,11 @@ def write_lists(
     elif sizes or frames_of:
         for clip_id, prompt in clips:
             bucket = sizes[clip_id] if sizes else _SAMPLE_SIZE, frames_of[clip_id] if frames_of else lengths[-1]
-            by_bucket.setdefault(bucket, []).append((target.file("video", clip_id), prompt))
+            row: dict[str, object] = {"video_path": path_of("video", clip_id), "caption": prompt}
+            if target.names_references:
+                voice = [{"type": "audio", "path": path_of("voice", clip_id)}] * (clip_id in voiced)
+                row["references"] = [{"type": "image", "path": path_of("reference", clip_id)}, *voice]
+            by_bucket.setdefault(bucket, []).append(row)
         present.update(size for size, _ in by_bucket)
     files: Mapping[str, str] = {}
     if target.settings is not None and target._as_samples(present) and len(lengths) == 1:

@@ -91,6 +91,7 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
     more += [word for option, value in options.items() if value for word in (option, str(value))]
     more += str(request.selection).split() if recipe.target and request.selection else []
+    more += ["--voice-references"] * request.voice_references
     for gain_s, open_s, change in best:
         sure = f"about {amount(gain_s, result.seconds_in)} more" if gain_s > least_s else None
         unsure = f"up to {amount(open_s, result.seconds_in)} that was not analysed" if open_s > least_s else None

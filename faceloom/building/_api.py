@@ -40,6 +40,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     take: str | None = None,
     seed: int | None = None,
     other_voices: bool = False,
+    voice_references: bool = False,
     limit: int | None = None,
     sample: int | None = None,
     reuse: str | Path | None = None,
@@ -57,6 +58,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
 
     ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
     chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
+    With ``voice_references``, each clip for ``"ltx2"`` or ``"musubi:h3"`` comes with its person's voice from another clip.
 
     ``limit`` builds only the first so many clips of ``footage``; a later call without it goes on with the rest. ``sample``
     builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
@@ -82,6 +84,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         framing=framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
+        voice_references=voice_references,
         limit=limit,
         reuse=None if reuse is None else expanded(reuse),
         pairs=None if pairs is None else local_path(expanded(pairs)),

@@ -8,6 +8,7 @@ from typing import Any
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.exports._frames import Frames, Lengths
+from faceloom.curation.exports._references.voices import OPTION, refuse_voices
 from faceloom.curation.exports._shapes import window_seconds
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.folders import exported_frames
@@ -31,6 +32,7 @@ class ExportOptions:
     framing: str | None
     selection: Selection | None = None
     other_voices: bool = False
+    voice_references: bool = False
 
 
 @dataclass(frozen=True)
@@ -51,6 +53,7 @@ class Request:
     framing: str | None = None
     selection: Selection | None = None
     other_voices: bool = False
+    voice_references: bool = False
     limit: int | None = None
     reuse: Path | None = None
 
@@ -89,7 +92,7 @@ class Request:
         Raises :class:`UserError` for all that would stop the export, so that nobody learns of it after days of curation.
         """
         if self.target is None:
-            self.recipe.refuse_export_options({"--pairs": self.pairs})
+            self.recipe.refuse_export_options({"--pairs": self.pairs, OPTION: self.voice_references or None})
             if self.selection is not None:
                 raise UserError(
                     f"{next(iter(self.selection.limits))} selects the clips for another trainer; name that with --for, or "
@@ -123,6 +126,13 @@ class Request:
             raise UserError(f"{self.export} holds an export {had}; move it away, or choose another --out")
         if selection := before.selection if before else self.selection:
             selection.refuse_shorter(target.written(frames[-1]) / target.fps)
+        if self.voice_references:
+            refuse_voices(self.target, self.dataset, config)
+            if before is not None and not before.voice_references:
+                raise UserError(
+                    f"{self.export} holds an export without {OPTION}; move it away, or choose another --out"
+                )
+        options = replace(options, voice_references=before.voice_references if before else self.voice_references)
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
 
     def _other_voices(self, target: Target, config: CurationConfig, before: ExportRecord | None) -> bool:

@@ -25,6 +25,7 @@ from faceloom.cli.options import (
     Size,
     Take,
     Trainer,
+    VoiceReferences,
 )
 from faceloom.storage.location import location
 
@@ -72,6 +73,7 @@ def build(
             help="An earlier build of the same footage. Only what it lacks is analysed; its takedowns hold.",
         ),
     ] = None,
+    voice_references: VoiceReferences = False,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -99,6 +101,7 @@ def build(
         framing,
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
+        voice_references=voice_references,
         limit=limit,
         reuse=reuse,
     )

@@ -135,6 +135,13 @@ OtherVoices = Annotated[
         help="Give a model that trains on audio also the clips of listeners, and of people who speak at once.",
     ),
 ]
+VoiceReferences = Annotated[
+    bool,
+    typer.Option(
+        "--voice-references",
+        help="Give each clip a piece of its person's voice from another clip. Only with --for ltx2 or musubi:h3.",
+    ),
+]
 MaxPerPerson = Annotated[
     str | None,
     typer.Option(

@@ -21,6 +21,7 @@ from faceloom.cli.options import (
     SelectionSeed,
     Size,
     Take,
+    VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._plural import counted
@@ -233,6 +234,7 @@ def shards_export(
     take: Take = None,
     seed: SelectionSeed = None,
     other_voices: OtherVoices = False,
+    voice_references: VoiceReferences = False,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -248,7 +250,7 @@ def shards_export(
         }
         idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed}
         idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
-        idle["--other-voices"] = other_voices or None
+        idle |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
         given = [name for name, value in idle.items() if value is not None]
         if given:
             raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
@@ -285,6 +287,7 @@ def shards_export(
         framing,
         selection,
         other_voices,
+        voice_references,
     )
     if not plan.finished:
         resources = connect(address)

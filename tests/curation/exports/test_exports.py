@@ -73,19 +73,19 @@ def dataset_of(tmp_path, times=None, *, more=None, clips=None, start=0.4, sound=
     return tmp_path / "dataset"
 
 
-def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None, size=None):
+def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None, size=None, **options):
     """What the command does, in this process. Returns the rows of ``outcomes/`` and what is printed."""
-    plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size)
+    plan = prepare(dataset, out, trainer, frames, CAPTION, fps, pairs, size=size, **options)
     how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, None, plan.max_repeated_share
     cutter = ClipCutter(str(dataset), str(out), *how)
     for part, clips in plan.blocks_left():
         cuts = [cutter.cut(clip)[0] for clip in clips]
-        write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter))
-    (rows,) = [table.to_pylist() for table in read_outcomes(out, 1)]
-    write_lists_of(out, plan.target, plan.record.lengths, [0])
+        write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
+    rows = [row for table in read_outcomes(out, plan.parts) for row in table.to_pylist()]
+    write_lists_of(out, plan.target, plan.record.lengths, range(plan.parts))
     if plan.target.black:
         write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
-    return rows, "\n".join(outcome_lines(plan, read_outcomes(out, 1)))
+    return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
 
 
 def decoded(path):

@@ -1,0 +1,1 @@
+"""The reference image and the voice of an exported clip, from other samples of its person."""

@@ -1,0 +1,63 @@
+"""Finds the clips of an export whose reference image or voice is from a sample that it may no longer show.
+
+Such a clip loses its files at once, and its row says why. The next run cuts its part again.
+"""
+
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.exports._references.origins import KINDS, has_origins
+from faceloom.curation.exports._references.samples import is_among, kept_samples, unchosen
+from faceloom.curation.exports.outcomes import fragment_path, read_fragment
+
+LOST = "has lost its reference image or voice, until the export is run again"
+_IDS = pa.schema(dict.fromkeys(("clip_id", "of_clip", "track"), pa.string()))
+
+
+def clips_that_lose(dataset: Path, out: Path, parts: int) -> dict[int, frozenset[str]]:
+    """By part, those whose sample stays, while another that they borrow from was taken down or is no longer chosen.
+
+    Raises :class:`UserError` if a table cannot be read.
+    """
+    borrowed = []
+    for part in _committed(out, parts):
+        if not has_origins(rows := read_fragment(out, part)):
+            return {}
+        for kind in KINDS:
+            columns = {"part": np.full(len(rows), part), "clip": rows["clip_id"], "sample": rows[f"{kind}_sample"]}
+            borrowed.append(pa.table(columns).drop_null())
+    if not borrowed:
+        return {}
+    samples = pa.concat_tables(kept_samples(dataset, parts, _IDS))
+    staying, rows = samples["clip_id"].filter(~unchosen(dataset, samples)), pa.concat_tables(borrowed)
+    rows = rows.filter(is_among(rows["clip"], staying) & ~is_among(rows["sample"], staying))
+    by_part = rows.group_by("part").aggregate([("clip", "list")]).to_pylist()
+    return {each["part"]: frozenset(each["clip_list"]) for each in by_part}
+
+
+def marked_as_lost(fragment: pa.Table, clips: Collection[str]) -> pa.Table:
+    """A fragment of ``outcomes/`` in which these ``clips`` are left out, and name no other sample."""
+    left_out = {"outcome": "left out", "message": LOST}
+    rows = [
+        {name: row[name] for name in ("clip_id", "source_key")} | left_out if row["clip_id"] in clips else row
+        for row in fragment.to_pylist()
+    ]
+    return pa.Table.from_pylist(rows, fragment.schema)
+
+
+def parts_to_cut_again(dataset: Path, out: Path, parts: int) -> set[int]:
+    """Those with a clip that has lost its reference image or voice, or must lose it."""
+    marked = (part for part in _committed(out, parts) if pc.any(pc.equal(_messages(out, part), LOST)).as_py())
+    return {*marked, *clips_that_lose(dataset, out, parts)}
+
+
+def _messages(out: Path, part: int) -> pa.ChunkedArray:
+    return read_fragment(out, part)["message"]
+
+
+def _committed(out: Path, parts: int) -> Iterable[int]:
+    return (part for part in range(parts) if fragment_path(out, part).is_file())

@@ -1,0 +1,81 @@
+"""Where a clip's reference image and voice may come from, and the columns of ``outcomes/`` that say where they are from."""
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Literal, get_args
+
+import pyarrow as pa
+
+from faceloom.curation.manifest.clips import Clip
+
+Kind = Literal["reference", "voice"]
+KINDS: tuple[Kind, ...] = get_args(Kind)
+Place = Literal["another video", "another shot", "the same shot"]
+_TYPES = {"sample": pa.string(), "source": pa.string(), "s": pa.float64(), "from": pa.string()}
+FIELDS = [pa.field(f"{kind}_{name}", of_type) for kind in KINDS for name, of_type in _TYPES.items()]
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """A sample of ``part`` that shows a clip's person. Of its ``clip``, only the source is known."""
+
+    sample: str
+    part: int
+    clip: Clip
+    place: Place
+
+
+@dataclass(frozen=True)
+class Candidates:
+    """Those of one clip, in the order in which they are tried."""
+
+    images: tuple[Candidate, ...] = ()
+    voices: tuple[Candidate, ...] = ()
+    whole_windows: bool = False
+    """Whether the measures of a sample hold for all of the ``longer`` span in its ``meta.json``."""
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The sample that an image or a voice is from, and its time, counted from the first frame of the source."""
+
+    sample: str
+    source: str
+    time_s: float
+    place: Place
+
+
+def cells(origins: Mapping[Kind, Origin]) -> dict[str, object]:
+    """The :data:`FIELDS` of a clip's row."""
+    return {
+        f"{kind}_{name}": value
+        for kind, each in origins.items()
+        for name, value in zip(_TYPES, (each.sample, each.source, round(each.time_s, 6), each.place), strict=True)
+    }
+
+
+def has_origins(fragment: pa.Table) -> bool:
+    """Whether a fragment of ``outcomes/`` has the :data:`FIELDS`."""
+    return FIELDS[0].name in fragment.column_names
+
+
+def places_in(rows: pa.Table) -> Counter[tuple[Kind, Place]]:
+    """How many of these rows have an image or a voice from each place."""
+    kinds = KINDS if has_origins(rows) else ()
+    return Counter((kind, place) for kind in kinds for place in rows[f"{kind}_from"].drop_null().to_pylist())
+
+
+def place_lines(places: Counter[tuple[Kind, Place]], clips: int) -> Iterator[str]:
+    """What :func:`places_in` has counted in so many ``clips``, in words."""
+    for kind, name in zip(KINDS, ("reference images", "voices"), strict=True):
+        counts = {f"from {place}": places[kind, place] for place in get_args(Place)}
+        if some := sum(counts.values()):
+            counts["clips have none" if clips - some > 1 else "clip has none"] = clips - some
+            yield f"{name}: " + ", ".join(f"{count} {words}" for words, count in counts.items() if count)
+
+
+def drawn(clip_id: str, purpose: str, below: int) -> int:
+    """A number from 0 to ``below - 1`` that looks random, but is the same in every run."""
+    return int.from_bytes(hashlib.blake2b(f"{clip_id}:{purpose}".encode(), digest_size=8).digest()) % below

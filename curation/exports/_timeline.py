@@ -1,0 +1,102 @@
+"""Finds a sample in its source again: its frames, its crop and its audio file."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from faceloom.curation._clock import StepClock
+from faceloom.curation._framing.crop import CropWindow
+from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation.footage._sizes import same_shape
+from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
+from faceloom.curation.footage.video import Probe, _part_at, sample_indices
+from faceloom.curation.manifest.clips import Clip
+from faceloom.shards.schema import WIDTH
+
+_MOVED_S = 0.001
+
+
+class UnfitError(Exception):
+    """Nothing is wrong with the clip, but a trainer cannot use it. The message says why."""
+
+
+class SourceChangedError(Exception):
+    """The source is not the file that was curated."""
+
+
+def with_audio(sources: _Sources, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
+    """``probed`` with the audio file that had ``size`` bytes when it was curated."""
+    probed = sources.with_audio(clip, probed, clock)
+    if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
+        raise SourceChangedError(
+            f"{clip.audio_path} is not the audio that was curated; restore that file, or curate this one"
+        )
+    return probed
+
+
+def on_timeline(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
+    """``meta`` with the times that its frames have in ``probed``. Earlier versions counted joined recordings differently."""
+    if not probed.joined or meta.get("source_joined"):
+        return meta
+
+    def times_s(clock: Clock | None) -> NDArray[np.float64]:
+        with open_footage(probed.path) as container:
+            stream = _pictures(container)
+            assert stream is not None
+            ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
+            return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
+
+    then = times_s(Clock())
+    moved = times_s(None) - then
+    return {**meta, "pts_s": [time + moved[np.abs(then - time).argmin()] for time in meta["pts_s"]]}
+
+
+def _sizes_of(probed: Probe) -> set[tuple[int, int]]:
+    return {(part.width, part.height) for part in probed.parts} | {(probed.width, probed.height)}
+
+
+def as_curated(probed: Probe, meta: dict[str, Any]) -> Probe:
+    """``probed`` at the size that the sample was cut from, if the file has several.
+
+    Raises :class:`UnfitError` if an earlier version stretched the sample's frames to that size.
+    """
+    width, height = meta["source_wh"]
+    if len(probed.parts) < 2 or (width, height) not in _sizes_of(probed):
+        return probed
+    first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _MOVED_S)
+    parts = {_part_at(probed, index) for index in range(first, last + 1)}
+    if not all(same_shape((part.width, part.height), (width, height)) for part in parts):
+        raise UnfitError("was distorted where its source changes shape; curate it again")
+    return replace(probed, width=width, height=height)
+
+
+def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> NDArray[np.int64]:
+    """The numbers of the source frames that are nearest to the instants of a video at ``fps``, at least ``frames`` many.
+
+    The video begins with the sample, and could go on to its end. Raises :class:`SourceChangedError` if the source has other
+    frames than when it was curated, and :class:`UnfitError` if the sample is too short.
+    """
+    times = np.array(meta["pts_s"][: meta["n_valid"]])
+    ends = [int(np.abs(probed.pts_s - time).argmin()) for time in (times[0], times[-1])]
+    same = tuple(meta["source_wh"]) in _sizes_of(probed)
+    if not same or np.abs(probed.pts_s[ends] - times[[0, -1]]).max() > _MOVED_S:
+        raise SourceChangedError(
+            f"{probed.path} is not the file that was curated: it has other frames; restore that file, or curate this one"
+        )
+    if "last_pts_s" in meta:
+        ends[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _MOVED_S)) - 1
+    shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)
+    if len(shown) < frames:
+        raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
+    return np.asarray(shown)
+
+
+def window_of(meta: dict[str, Any]) -> CropWindow:
+    """The crop of a sample. Raises :class:`UnfitError` if it has black bars, which a model would learn to draw."""
+    x, y, w, h = meta["crop_xywh"]
+    if list(meta["valid_x0x1"]) != [0, WIDTH]:
+        raise UnfitError("has black bars")
+    return CropWindow(x, y, w, h, meta["crop_mode"], (x, x + w))
