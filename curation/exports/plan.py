@@ -200,8 +200,6 @@ def prepare(
         with Lease(lease_path(out), "export"):
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
-    if record.references and (again := parts_to_cut_again(dataset, out, base.manifest.blocks)):
-        record = _reopened(out, record, again)
     done = frozenset(part for part in range(base.manifest.blocks) if fragment_path(out, part).is_file())
     chosen, choice = None, None
     if selection is not None:
@@ -214,6 +212,8 @@ def prepare(
     copies = find_changes(dataset, out, done, chosen)
     if copies:
         record = record.model_copy(update={"complete": False})
+    if record.references and (again := parts_to_cut_again(dataset, out, base.manifest.blocks, chosen)):
+        record, done = _reopened(out, record, again), done - again
     try:
         make_folder(out)
         record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's

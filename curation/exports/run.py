@@ -83,7 +83,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         return len(self._plan.done) < plan.parts
 
     def _forget_references(self) -> None:
-        """A clip that is cut again may get other references. No row would say whose the earlier ones and their latents are."""
+        """A clip that is cut again may get other references. No row would tell of the earlier ones and their latents."""
         plan = self._plan
         try:
             if plan.record.references:

@@ -4,7 +4,7 @@ The choice depends on the dataset and the export's options alone, and not on wha
 grow with the number of samples that the person has.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Place, drawn
 from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
-from faceloom.curation.exports._references.samples import is_among, kept_samples, unchosen
+from faceloom.curation.exports._references.samples import Chosen, is_among, is_chosen, kept_samples
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._format.people import read_people
@@ -42,22 +42,13 @@ class Chooser:
     Raises :class:`UserError` if a table cannot be read.
     """
 
-    def __init__(
-        self,
-        dataset: Path,
-        parts: int,
-        config: CurationConfig,
-        target: Target,
-        chosen: Sequence[Collection[str]] | None,
-    ) -> None:
+    def __init__(self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: Chosen) -> None:
         tables = list(kept_samples(dataset, parts, _COLUMNS))
         self._starts = np.cumsum([0, *map(len, tables)])
         self._samples = samples = pa.concat_tables(tables).combine_chunks()
         copies = read_copies(dataset)
         self._places = places = places_of(samples, read_people(dataset, PEOPLE_COLUMNS), copies)
-        self._usable = ~(is_among(samples["clip_id"], left_out(copies)["clip_id"]) | unchosen(dataset, samples))
-        if chosen is not None:
-            self._usable &= is_among(samples["clip_id"], pa.array([c for part in chosen for c in part], pa.string()))
+        self._usable = is_chosen(dataset, samples, chosen) & ~is_among(samples["clip_id"], left_out(copies)["clip_id"])
         elsewhere = "reference" in target.parts and not target.pose_on_reference
         self._images = _Pool.of(places, self._usable & elsewhere, _looks(samples))
         speech_s = np.zeros(len(samples))

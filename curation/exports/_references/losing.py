@@ -8,18 +8,17 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from faceloom.curation.exports._references.origins import KINDS, has_origins
-from faceloom.curation.exports._references.samples import is_among, kept_samples, unchosen
+from faceloom.curation.exports._references.samples import Chosen, is_among, is_chosen, kept_samples
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment
 
 LOST = "has lost its reference image or voice, until the export is run again"
 _IDS = pa.schema(dict.fromkeys(("clip_id", "of_clip", "track"), pa.string()))
 
 
-def clips_that_lose(dataset: Path, out: Path, parts: int) -> dict[int, frozenset[str]]:
-    """By part, those whose sample stays, while another that they borrow from was taken down or is no longer chosen.
+def clips_that_lose(dataset: Path, out: Path, parts: int, chosen: Chosen = None) -> dict[int, frozenset[str]]:
+    """By part, those whose own sample may be shown, while one that they borrow from no longer may.
 
     Raises :class:`UserError` if a table cannot be read.
     """
@@ -33,7 +32,7 @@ def clips_that_lose(dataset: Path, out: Path, parts: int) -> dict[int, frozenset
     if not borrowed:
         return {}
     samples = pa.concat_tables(kept_samples(dataset, parts, _IDS))
-    staying, rows = samples["clip_id"].filter(~unchosen(dataset, samples)), pa.concat_tables(borrowed)
+    staying, rows = samples["clip_id"].filter(is_chosen(dataset, samples, chosen)), pa.concat_tables(borrowed)
     rows = rows.filter(is_among(rows["clip"], staying) & ~is_among(rows["sample"], staying))
     by_part = rows.group_by("part").aggregate([("clip", "list")]).to_pylist()
     return {each["part"]: frozenset(each["clip_list"]) for each in by_part}
@@ -49,14 +48,10 @@ def marked_as_lost(fragment: pa.Table, clips: Collection[str]) -> pa.Table:
     return pa.Table.from_pylist(rows, fragment.schema)
 
 
-def parts_to_cut_again(dataset: Path, out: Path, parts: int) -> set[int]:
+def parts_to_cut_again(dataset: Path, out: Path, parts: int, chosen: Chosen) -> set[int]:
     """Those with a clip that has lost its reference image or voice, or must lose it."""
-    marked = (part for part in _committed(out, parts) if pc.any(pc.equal(_messages(out, part), LOST)).as_py())
-    return {*marked, *clips_that_lose(dataset, out, parts)}
-
-
-def _messages(out: Path, part: int) -> pa.ChunkedArray:
-    return read_fragment(out, part)["message"]
+    marked = (part for part in _committed(out, parts) if LOST in read_fragment(out, part)["message"].to_pylist())
+    return {*marked, *clips_that_lose(dataset, out, parts, chosen)}
 
 
 def _committed(out: Path, parts: int) -> Iterable[int]:

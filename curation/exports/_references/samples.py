@@ -1,6 +1,6 @@
 """The samples of a dataset that an export may show."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -14,6 +14,9 @@ from faceloom.shards._format.receipts import COLUMNS, kept_out
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import ledger_path
 
+Chosen = Sequence[Collection[str]] | None
+"""The clips of each part that ``--where``, caps and ``--take`` leave; None for all."""
+
 
 def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
     """For each part, these ``columns`` of the samples that were not taken down; null where the ledger lacks one."""
@@ -26,10 +29,13 @@ def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.T
         ).cast(columns)
 
 
-def unchosen(dataset: Path, samples: pa.Table) -> NDArray[np.bool_]:
-    """Which of these rows of the ledger show somebody whom the dataset is not to have."""
+def is_chosen(dataset: Path, samples: pa.Table, chosen: Chosen) -> NDArray[np.bool_]:
+    """Which of these rows of the ledger are ``chosen`` for the export, and show somebody whom the dataset is to have."""
     people = read_people(dataset, ["track", "chosen"])
-    return is_among(track_of(samples), people.filter(pc.invert(people["chosen"]))["track"])
+    wanted = ~is_among(track_of(samples), people.filter(pc.invert(people["chosen"]))["track"])
+    if chosen is not None:
+        wanted &= is_among(samples["clip_id"], pa.array([clip for part in chosen for clip in part], pa.string()))
+    return wanted
 
 
 def is_among(values: pa.Array | pa.ChunkedArray, others: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:

@@ -44,7 +44,8 @@ def mine(tmp_path):
         sound(tmp_path / "a.wav", frames / target.fps)
         videos.write_image(tmp_path / "a.png", np.zeros((*SIZE, 3), np.uint8))
         files = {"face": "b.mp4", "pose": "b.mp4", "reference": "a.png", "sound": "a.wav", "caption": "a man, talking"}
-        files |= {"driver": "other.mp4", "driver_caption": "a woman"}
+        files |= {"driver": "other.mp4", "driver_caption": "a woman", "voice": "voice.wav"}
+        sound(tmp_path / "voice.wav", 2)
         row = {column: files.get(part, "a.mp4") for column, part in (target.columns | target.optional).items()}
         row |= {"type": "video", "width": 96, "height": 64} if trainer.startswith("videox") else {}
         for name in "ab":
