@@ -7,24 +7,34 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import av
 import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline.fetch import FetchError, _Sources
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Origin, drawn
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._sizes import Size
-from faceloom.curation.exports._timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of, with_audio
+from faceloom.curation.exports._timeline import (
+    SourceChangedError,
+    UnfitError,
+    as_curated,
+    on_timeline,
+    shown_frames,
+    window_of,
+    with_audio,
+)
+from faceloom.curation.footage._audio_file import UnpairedError
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak, unclipped
-from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import read_field, read_index
+from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.storage.transfers import StorageConfig
 
@@ -32,6 +42,8 @@ _OPEN_SOURCES = 6
 _BLINKS, _JAW_OPEN = [9, 10], 25  # among the blendshapes
 _BESIDE_FACE = 0.2  # of its width and height, on each side, if a crop gets another shape
 _FADE_S = 0.01  # a voice that is cut in a word would begin with a click
+_UNREADABLE = VideoError, FetchError, OSError
+_OF_CANDIDATE = *_UNREADABLE, UnfitError, SourceChangedError, UnpairedError, DamageError, av.FFmpegError
 
 Taken = TypeVar("Taken")
 Fields = Callable[[str], Any]
@@ -41,7 +53,7 @@ Fields = Callable[[str], Any]
 class Taker:
     """Reads samples of the dataset at ``root`` and their sources. Crops are judged as those of the clips are.
 
-    A candidate that is unfit or cannot be read is passed over. Only the faults of this machine are raised.
+    A candidate that is unfit or cannot be read is passed over. Faults of this machine are raised.
     """
 
     def __init__(self, root: Path, storage: StorageConfig, shapes: Shapes | None, reframer: Reframer | None) -> None:
@@ -74,7 +86,7 @@ class Taker:
                 continue
             try:
                 taken, time_s = take(each.clip, self._fields(each))
-            except Exception as error:
+            except _OF_CANDIDATE as error:
                 if _is_of_machine(error):
                     raise
                 continue
@@ -91,7 +103,7 @@ class Taker:
             self._open.pop(next(iter(self._open))).close()
         try:
             return sources.probe(sources.open(clip).path(StepClock()))
-        except Exception as error:
+        except _UNREADABLE as error:
             if not _is_of_machine(error):
                 self._unreadable.add(clip.path)  # or every clip would wait for all tries to fetch it
             raise
@@ -166,4 +178,4 @@ def _in_shape(crop: CropWindow, size: Size, face_px: NDArray[Any], max_upscale: 
     if (needed[0] < start).any() or (needed[1] > start + sides).any() or scale * max_upscale < 1:
         raise UnfitError("does not fit the clip's shape")
     x, y, w, h = map(int, (*start, *sides))
-    return replace(crop, x=x, y=y, w=w, h=h, shown=(x, x + w), size=size)
+    return replace(crop, x=x, y=y, w=w, h=h, columns=(x, x + w), size=size)
