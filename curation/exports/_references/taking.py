@@ -26,7 +26,6 @@ from faceloom.curation.exports._timeline import (
     window_of,
     with_audio,
 )
-from faceloom.curation.footage._audio_file import UnpairedError
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak, unclipped
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
@@ -43,7 +42,7 @@ _BLINKS, _JAW_OPEN = [9, 10], 25  # among the blendshapes
 _BESIDE_FACE = 0.2  # of its width and height, on each side, if a crop gets another shape
 _FADE_S = 0.01  # a voice that is cut in a word would begin with a click
 _UNREADABLE = VideoError, FetchError, OSError
-_OF_CANDIDATE = *_UNREADABLE, UnfitError, SourceChangedError, UnpairedError, DamageError, av.FFmpegError
+_OF_CANDIDATE = *_UNREADABLE, UnfitError, SourceChangedError, DamageError, av.FFmpegError
 
 Taken = TypeVar("Taken")
 Fields = Callable[[str], Any]

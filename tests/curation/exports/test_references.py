@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from faceloom.building._request import Request as BuildRequest
+from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._recaptioning import follow_captions
 from faceloom.curation.exports._references.losing import LOST
 from faceloom.curation.exports._words import Transcript, Word, prompt, with_references
@@ -33,6 +34,7 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
 from faceloom.shards._format import people, worse_copies
+from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.schema import FRAMES
@@ -102,9 +104,15 @@ def dataset_of(root, footage, *parts, with_people=True, lanes=()):
             fields[clip] |= {"blendshapes.npy": blendshapes, "landmarks.u16.npy": quantise(face)}
             framed = {"crop_xywh": CROP[each.size], "size": each.size}
             fields[clip]["meta.json"] |= {
+                "crop_xywh": CROP[WIDE],
                 "pts_s": [each.start + at / FPS for at in range(FRAMES)],
-                "source_wh": [128, 96], "crop_mode": "wide", "framed": framed, "reference_frame": 0,
-                "audio": "kept", "audio_channel": "left", "audio_gain_db": 6.0,
+                "source_wh": [128, 96],
+                "crop_mode": "wide",
+                "framed": framed,
+                "reference_frame": 0,
+                "audio": "kept",
+                "audio_channel": "left",
+                "audio_gain_db": 6.0,
                 "longer": {"pts_s": [each.start, min(each.start + 5.25, 12.5)], "framed": framed},
             }
     dataset = root / "dataset"
@@ -138,9 +146,14 @@ class InProcess(ExportRunner):
 
     def _cut_all(self):
         plan = self._plan
-        cutter = ClipCutter(
-            str(plan.dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes
+        how = (
+            plan.target,
+            plan.record.lengths,
+            StorageConfig(),
+            plan.shapes,
+            self._checksums and self._checksums.earlier,
         )
+        cutter = ClipCutter(str(plan.dataset), str(plan.out), *how)
         for part, clips in plan.blocks_left():
             self._commit(part, [cutter.cut(clip)[0] for clip in clips], [])
 
@@ -311,7 +324,7 @@ def test_a_caption_keeps_its_fields_in_a_prompt_with_references():
     caption = "integrated_multimodal_description: [Shot 1] A man. overall_soundscape: Wind."
     text = with_references(prompt("h3", caption, said), voice=True)
     assert text.endswith(
-        "\n\ndetailed_description:\n[Shot 1] A man. <Subject 1> (S1) says: <d>[English] Hello</d>\n\noverall_soundscape:\nWind."
+        "\ndetailed_description:\n[Shot 1] A man. <Subject 1> (S1) says: <d>[English] Hello</d>\n\noverall_soundscape:\nWind."
     )
     assert with_references(text, voice=False) == text
 
@@ -359,6 +372,36 @@ def test_a_clip_that_is_cut_again_loses_the_latents_of_its_earlier_voice(tmp_pat
     (out / "outcomes/part-00001.parquet").unlink()
     export(dataset, "ltx2", voice_references=True)
     assert [path.stem for path in cache.iterdir()] == [first.id]
+
+
+def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, footage):
+    earlier = ()
+    for name, other in (("first", Sample("b")), ("second", Sample("c"))):
+        own = Sample("a")
+        dataset, out = dataset_of(tmp_path / name, footage, [own, other]), tmp_path / name / "out"
+        write_analysis(dataset, 0, [], b"")
+        plan = prepare(dataset, out, "folder", 9, CAPTION)
+        runner = InProcess(plan, lambda _: None, Checksums.of(dataset, *earlier))
+        runner.run({})
+        assert (runner._copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
+        earlier = dataset, out
+
+
+def test_an_export_with_the_crops_of_its_samples_gets_images_from_elsewhere_too(tmp_path, footage):
+    own = Sample("a")
+    dataset = dataset_of(tmp_path, footage, [own, Sample("b")])
+    DatasetRecord.load(dataset).model_copy(update={"config": {}}).save(dataset)
+    row = export(dataset, frames=2)[0][own.id]
+    assert shown(tmp_path / f"out/clips/{own.id}.png") == ("b", row["reference_s"], (720, 480))
+
+
+def test_without_people_a_voice_is_from_the_same_track(tmp_path, footage):
+    own, later, stranger = Sample("a"), Sample("a", 6), Sample("b")
+    dataset = dataset_of(tmp_path, footage, [own, later, stranger], with_people=False)
+    found = candidates(dataset, "ltx2", "voices", voice_references=True)
+    assert (found[own.id], found[stranger.id]) == ([(later.id, "the same shot")], [])
+    take([dataset], Request(sources=("a", "b")))
+    assert export(dataset, "ltx2", voice_references=True)[0] == {}
 
 
 def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
