@@ -168,7 +168,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
                 what = str(error).rpartition(";")[0] or str(error)
                 yield Fault(f"{column}: {what}", loader.broken, "restore the file or delete the row")
     if loader.references:
-        yield from references_faults(cells, listing._folder, first and first.path, of_voice)
+        yield from references_faults(cells, listing._folder, first.path if first else None, of_voice)
 
 
 def _of_shape(row: Row, listing: Listing, shapes: dict[tuple[int, int], str]) -> Iterator[Fault]:
@@ -306,7 +306,7 @@ def _of_other(
         else:
             yield from of_voice(path, column, least / listing.fps)
     elif part == "voice":
-        yield from voice_reference_faults(path, column, video and video.path, of_voice)
+        yield from voice_reference_faults(path, column, video.path if video else None, of_voice)
     elif part == "points":
         yield from _of_points(column, path, video)
     elif part == "reference":

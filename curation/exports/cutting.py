@@ -373,13 +373,14 @@ class ClipCutter:
             if path.suffix == ".png":
                 data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
             write_atomic(path, data)
-            return kept._candidates and _of_same_shot(
-                take, other := self._near(kept), _reference_at(other, take.probed)
-            )
+            if kept._candidates is None:
+                return None
+            other = self._near(kept)
+            return _of_same_shot(take, other, _reference_at(other, take.probed))
         image, origin = found or self._reference(take)
         quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
         write_atomic(path, cv2.imencode(path.suffix, image[..., ::-1], quality)[1].tobytes())
-        return kept._candidates and origin
+        return origin if kept._candidates else None
 
     def _near(self, kept: KeptClip) -> Any:
         return decode_field("meta.json", self._bytes(kept, _REFERENCE_META))

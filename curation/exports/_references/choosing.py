@@ -82,9 +82,8 @@ class Chooser:
             for other, place in self._voices.draw(sample, *own)
             if other != row and (place == "another video" or places.source[other] == places.source[row])
         ]
-        return Candidates(
-            *(tuple(self._named(*each) for each in kind) for kind in (images, voices)), self._whole_windows
-        )
+        named = [tuple(self._named(*each) for each in kind) for kind in (images, voices)]
+        return Candidates(named[0], named[1], self._whole_windows)
 
     def _named(self, row: int, place: Place) -> Candidate:
         source = {name: self._samples[name][row].as_py() for name in ("dataset", "source_key", "path", "audio_path")}

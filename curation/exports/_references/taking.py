@@ -97,7 +97,8 @@ class Taker:
         return lambda name: decode_field(name, read_field(tar, index.entry(candidate.sample, name)))
 
     def _probed(self, clip: Clip) -> Probe:
-        sources = self._open[clip.path] = self._open.pop(clip.path, None) or _Sources(self._storage)
+        sources = self._open.pop(clip.path) if clip.path in self._open else _Sources(self._storage)
+        self._open[clip.path] = sources
         if len(self._open) > _OPEN_SOURCES:
             self._open.pop(next(iter(self._open))).close()
         try:

@@ -17,7 +17,7 @@ def with_voices(target: Target) -> Target:
     """``target``, which must be one that reads voices, as it is with them."""
     if target.loader.references:  # it takes no voice without a picture
         columns = {**target.columns, "image": "reference", "audio": "voice"}
-        return replace(target, columns=columns, arguments=f"{target.arguments} --task ref2va")  # type: ignore[arg-type]
+        return replace(target, columns=columns, arguments=f"{target.arguments} --task ref2va")
     cache = f"{_recipes.LTX2_CACHE}/{_recipes.LTX2_VOICES}/{target.folder}"
     return replace(target, columns={**target.columns, **target.optional}, caches=(*target.caches, cache))
 
