@@ -1,0 +1,43 @@
+"""The samples of a dataset that an export may show."""
+
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.curation.ledger import read_fragments
+from faceloom.shards._format.people import read_people
+from faceloom.shards._format.receipts import COLUMNS, kept_out
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards.dataset import ledger_path
+
+Chosen = Sequence[Collection[str]] | None
+"""The clips of each part that ``--where``, caps and ``--take`` leave; None for all."""
+
+
+def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
+    """For each part, these ``columns`` of the samples that were not taken down; null where the ledger lacks one."""
+    taken_down, names = kept_out(dataset), list(dict.fromkeys([*COLUMNS, "outcome", *columns.names]))
+    for ledger in read_fragments([ledger_path(dataset, part) for part in range(parts)], names):
+        rows = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
+        known = rows.column_names
+        yield pa.table(
+            [rows[name] if name in known else pa.nulls(len(rows)) for name in columns.names], columns.names
+        ).cast(columns)
+
+
+def is_chosen(dataset: Path, samples: pa.Table, chosen: Chosen) -> NDArray[np.bool_]:
+    """Which of these rows of the ledger are ``chosen`` for the export, and show somebody whom the dataset is to have."""
+    people = read_people(dataset, ["track", "chosen"])
+    wanted = ~is_among(track_of(samples), people.filter(pc.invert(people["chosen"]))["track"])
+    if chosen is not None:
+        wanted &= is_among(samples["clip_id"], pa.array([clip for part in chosen for clip in part], pa.string()))
+    return wanted
+
+
+def is_among(values: pa.Array | pa.ChunkedArray, others: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
+    """Which of ``values`` are in ``others``."""
+    return np.array(pc.is_in(values, others), bool)
