@@ -42,7 +42,7 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     Raises :class:`UserError` if it does not, because of other datasets, other weights or another seed.
     """
     for name, now, meaning in (
-        ("digest", plan.digest, ", because other datasets are given, or clips were added to them or taken down"),
+        ("digest", plan.digest, ", because other datasets are given, or clips were added, left out or taken down"),
         ("seed", plan.seed, ""),
     ):
         if state[name] != now:

@@ -64,7 +64,7 @@ class ShardedDataset:
     The dataset has the samples that every layer in ``fields`` has. Samples that ``faceloom encode`` could not encode are
     not in ``len(dataset)`` but in ``excluded_count``, and a warning names them.
 
-    With ``best_copies``, it also lacks the samples of which a build has found a better copy, as in ``faceloom train``.
+    With ``leave_out``, it also lacks what ``faceloom train`` leaves out: worse copies, and people who were not chosen.
 
     Several threads may use it. It can be pickled and survives a fork: each process opens the files itself, at most
     ``OPEN_SHARDS`` shards at a time.
@@ -81,7 +81,7 @@ class ShardedDataset:
         expect: Mapping[str, str] | None = None,
         cache: ShardCache | None = None,
         ignore: Collection[str] = (),
-        best_copies: bool = False,
+        leave_out: bool = False,
     ) -> None:
         files = DatasetFiles(root, cache)
         self._names = {field: _resolve(field, files, ignore) for field in fields}
@@ -91,7 +91,7 @@ class ShardedDataset:
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
-        self._join = Join.load(files, layers, expect or {}).without(files.worse_copies() if best_copies else {})
+        self._join = Join.load(files, layers, expect or {}).without(files.left_out() if leave_out else {})
         self._ends = list(accumulate(self.shard_sizes))
         self._forget_files()
         if self.excluded_count:

@@ -1,5 +1,6 @@
 """Formats the audit's findings: as tables for people, and as JSON for programs."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -115,7 +116,7 @@ def _with_numbers(verdict: Verdict, config: CurationConfig | None) -> str:
 
 def story_as_json(story: Story) -> dict[str, Any]:
     """The whole story."""
-    return {name: value for name, value in asdict(story).items() if name not in ("texts", "better_copies") or value}
+    return {name: value for name, value in asdict(story).items() if name not in ("texts", "left_out") or value}
 
 
 def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator[RenderableType]:
@@ -197,10 +198,11 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "outcome", outcome["outcome"] + words.get(outcome["outcome"], "")
     if any(asked.rule == outcome["rule"] for asked in story.rules) and outcome["value"] is not None:
         yield "reason", in_words(outcome["rule"], outcome["value"], outcome["threshold"], config)
-    if better := story.better_copies.get(clip["clip_id"]):
-        yield "copy", f"left out of exports and training; the better copy is {better}"
-    if others := {name: key for name, key in story.better_copies.items() if name != clip["clip_id"]}:
-        yield "other windows", f"{len(others)} left out as copies of {', '.join(sorted({*others.values()}))}"
+    if why := story.left_out.get(clip["clip_id"]):
+        yield "left out", f"of exports and training: {why}"
+    others = Counter(why for name, why in story.left_out.items() if name != clip["clip_id"])
+    for why, windows in sorted(others.items()):
+        yield "other windows", f"{windows} left out: {why}"
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
     for lies in story.sample:
         yield lies.layer, f"{lies.file}, sample {lies.position}: {lies.nbytes} bytes at offset {lies.offset}"

@@ -19,8 +19,8 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._format.left_out import read_left_out, reasons_of
 from faceloom.shards._format.ustar import BLOCK, padding
-from faceloom.shards._format.worse_copies import left_out, read_copies
 from faceloom.shards.dataset import DatasetRecord, tar_path
 
 _WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
@@ -79,8 +79,8 @@ class Story:
     """What measures have returned as text, by column."""
     stretches: tuple[Mapping[str, Any], ...] = ()
     """What became of each second of the clip of the manifest, person by person."""
-    better_copies: Mapping[str, str] = field(default_factory=dict)
-    """For those of the clip and its other windows that exports and training leave out: the source of the better copy."""
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    """For those of the clip and its other windows that exports and training leave out: the reason."""
 
 
 def explain(dataset: Path, clip: str) -> Story:
@@ -100,8 +100,8 @@ def explain(dataset: Path, clip: str) -> Story:
     cost = tables["telemetry"].to_table(filter=of_part & (pc.field("clip_id") == row["clip_id"])).to_pylist()
     members = tables["samples"].to_table(filter=of_part & (pc.field("key") == row["clip_id"])).to_pylist()
     windows = tuple(_other_windows(tables["ledger"], row))
-    worse = left_out(read_copies(dataset))
-    worse = worse.filter(pc.is_in(worse["clip_id"], pa.array([each["clip_id"] for each in (row, *windows)])))
+    left_out = read_left_out(dataset)
+    left_out = left_out.filter(pc.is_in(left_out["clip_id"], pa.array([each["clip_id"] for each in (row, *windows)])))
     return Story(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window")},
         outcome={name: row[name] for name in _OUTCOME},
@@ -121,7 +121,7 @@ def explain(dataset: Path, clip: str) -> Story:
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
         stretches=tuple(_stretches(dataset, window_frames(record), tables["ledger"], row)),
-        better_copies=dict(zip(worse["clip_id"].to_pylist(), worse["better_source"].to_pylist(), strict=True)),
+        left_out=reasons_of(left_out),
     )
 
 

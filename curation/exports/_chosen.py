@@ -2,6 +2,9 @@
 
 They are stored in ``chosen.parquet`` before the first is cut, because the same options choose others once footage is added or
 taken down, or copies are found. What was chosen stays. Only parts that are new to the export can add to it.
+
+The samples that were unwanted at the time, such as other people's, are stored too. If there are more of them later, other
+clips take their place. If some are wanted again, all clips are chosen afresh: else there would be no room for them.
 """
 
 from collections.abc import Collection, Sequence
@@ -14,10 +17,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation._clip_lengths import _ROUNDED_S
-from faceloom.curation.exports._copies import better_samples
 from faceloom.curation.exports.outcomes import read_fragment
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._format.left_out import despite, read_left_out, unwanted
 from faceloom.shards._format.receipts import COLUMNS, kept_out
 from faceloom.shards._format.storage import write_table
 from faceloom.shards._selecting.choosing import choose
@@ -35,11 +38,15 @@ class Choice:
 
     parts: tuple[frozenset[str], ...]
     notes: tuple[str, ...]
+    unwanted: tuple[str, ...] = ()
 
     def save(self, out: Path) -> None:
         """Write the choice into the export, whole or not at all."""
-        ids = pa.array([clip for part in self.parts for clip in sorted(part)], pa.string())
-        write_table(out / _NAME, pa.table({"clip_id": ids}, metadata={"parts": str(len(self.parts))}))
+        ids = [clip for part in self.parts for clip in sorted(part)]
+        columns = {"clip_id": pa.array([*ids, *self.unwanted], pa.string())}
+        if self.unwanted:
+            columns["chosen"] = pa.array(np.arange(len(ids) + len(self.unwanted)) < len(ids))
+        write_table(out / _NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
 
 
 def select(
@@ -63,24 +70,32 @@ def select(
     paths = [ledger_path(dataset, part) for part in range(base.manifest.blocks)]
     ids = [ledger["clip_id"].combine_chunks() for ledger in read_fragments(paths, ["clip_id"])]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
-    before = traits.among(stored["clip_id"])
+    was_unwanted = np.zeros(len(traits), bool)
+    if "chosen" in stored.column_names:
+        was_unwanted = traits.among(stored["clip_id"].filter(pc.invert(stored["chosen"])))
+    before = traits.among(stored["clip_id"]) & ~was_unwanted
     if np.any(before & ~allowed):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
-    new = allowed & traits.among(pa.chunked_array(ids[decided:], pa.string()))
-    if better := better_samples(dataset):  # a worse copy would use up a part of the amounts
-        usable = set(traits.clip_id.filter(allowed).to_pylist())
-        worse = [clip for clip, samples in better.items() if usable.issuperset(samples)]
-        new &= ~traits.among(pa.chunked_array([worse], pa.string()))
-    taken = choose(traits, selection, new, before) if new.any() or not decided else before
+    left_out = read_left_out(dataset)
+    is_unwanted = traits.among(unwanted(left_out))
+    allowed = allowed & ~is_unwanted
+    afresh = not decided or np.any(was_unwanted & allowed)
+    new = allowed.copy()
+    if not afresh and not np.any(before & is_unwanted):
+        new &= traits.among(pa.chunked_array(ids[decided:], pa.string()))
+    before = np.zeros(len(traits), bool) if afresh else before & allowed
+    # A worse copy would use up a part of the amounts.
+    new &= ~traits.among(despite(left_out, traits.clip_id.filter(~allowed))["clip_id"])
+    taken = choose(traits, selection, new, before) if new.any() or not (decided or is_unwanted.any()) else before
     chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
     parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
-    if any(set(read_fragment(out, part)["clip_id"].to_pylist()) != parts[part] for part in done):
+    if not decided and any(set(read_fragment(out, part)["clip_id"].to_pylist()) != parts[part] for part in done):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
     notes = choice_lines(traits, selection, allowed, taken)
-    if decided:
+    if not afresh:
         # The caps need not be why there is less: what was taken down is not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
-    return Choice(parts, notes)
+    return Choice(parts, notes, tuple(traits.clip_id.filter(is_unwanted).to_pylist()))
 
 
 def forget_taken_down(dataset: Path, out: Path) -> None:
@@ -99,7 +114,7 @@ def _read(out: Path) -> tuple[pa.Table, int] | None:
         return None
     try:
         table = pq.read_table(path, page_checksum_verification=True)
-        return table.select(["clip_id"]), int((table.schema.metadata or {})[b"parts"])
+        return table.select(["clip_id", *{"chosen"}.intersection(table.column_names)]), int((table.schema.metadata or {})[b"parts"])
     except (pa.ArrowException, OSError, KeyError, ValueError) as error:
         reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None

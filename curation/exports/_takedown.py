@@ -13,7 +13,7 @@ from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports.outcomes import (
     drivers_of,
     fragment_path,
-    is_copy,
+    is_left_out_by_dataset,
     read_fragment,
     with_drivers,
     write_lists_of,
@@ -21,9 +21,9 @@ from faceloom.curation.exports.outcomes import (
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.ledger import read_fragments
 from faceloom.runtime import logs
+from faceloom.shards._format.left_out import read_left_out
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards._format.storage import file_names, remove_temporaries, write_table
-from faceloom.shards._format.worse_copies import left_out, read_copies
 from faceloom.shards.dataset import ledger_path
 
 _OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
@@ -45,7 +45,7 @@ class Loss:
 def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Loss]:
     """What must go from the export ``out``. Raises :class:`UserError` if a table cannot be read."""
     taken_down, losses = kept_out(dataset), []
-    worse = _values(left_out(read_copies(dataset)), "clip_id")
+    out_still = _values(read_left_out(dataset), "clip_id")
     for part in _committed(out, parts):
         (ledger,) = read_fragments([ledger_path(dataset, part)], list(COLUMNS))
         ledger, rows = taken_down.without(ledger), read_fragment(out, part)
@@ -56,7 +56,7 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
             "reference" in target.parts and bool(_values(left, "source_key") & _values(gone, "source_key"))
         ) or (target.paired and _driven_by(taken_down, left, _values(ledger, "dataset")))
         # A copy that stays takes the place of a better one that goes.
-        cut_again = cut_again or any(is_copy(row) and row["clip_id"] not in worse for row in left.to_pylist())
+        cut_again = cut_again or any(is_left_out_by_dataset(row) and row["clip_id"] not in out_still for row in left.to_pylist())
         if cut_again or len(gone):
             lost = rows if cut_again else gone
             losses.append(

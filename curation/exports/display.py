@@ -12,11 +12,12 @@ from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
-from faceloom.curation.exports.outcomes import IS_COPY, fragment_path
+from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
+from faceloom.shards._format.left_out import IS_COPY
 
 _REASONS = 10
 

@@ -12,6 +12,7 @@ from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, write_lists
 from faceloom.errors import UserError
+from faceloom.shards._format.left_out import REASONS
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import part_name
 
@@ -27,13 +28,11 @@ SCHEMA = pa.schema(
     ]
 )
 _SIZE = ("width", "height")
-IS_COPY = "is a copy of "
-"""How the message of a worse copy begins. The source of the better one follows."""
 
 
-def is_copy(row: Mapping[str, object]) -> bool:
-    """Whether this row of a fragment is that of a worse copy."""
-    return row["outcome"] == "left out" and str(row["message"]).startswith(IS_COPY)
+def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
+    """Whether this row of a fragment is left out for a reason that the dataset gave, and may take back."""
+    return row["outcome"] == "left out" and str(row["message"]).startswith(REASONS)
 
 
 def fragment_path(out: Path, part: int) -> Path:

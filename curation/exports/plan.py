@@ -17,8 +17,8 @@ from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
-from faceloom.curation.exports._copies import find_changes
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
+from faceloom.curation.exports._left_out import find_changes
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._takedown import find_losses, remove_losses
@@ -105,8 +105,8 @@ class ExportPlan:
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
-    _copies: Mapping[str, str] = field(default_factory=dict)
-    """The worse copies that are left out, each with the reason."""
+    _left_out: Mapping[str, str] = field(default_factory=dict)
+    """The samples that the dataset leaves out, each with the reason."""
 
     @property
     def target(self) -> Target:
@@ -130,7 +130,7 @@ class ExportPlan:
                     alone = not self.record.other_voices
                     reasons |= shared_audio(self.dataset, part) if alone else {}
                     clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
-                yield part, [replace(clip, unfit=clip.unfit or self._copies.get(clip.clip_id)) for clip in clips]
+                yield part, [replace(clip, unfit=clip.unfit or self._left_out.get(clip.clip_id)) for clip in clips]
 
 
 def prepare(
@@ -186,8 +186,8 @@ def prepare(
         chosen = choice.parts
     elif where is not None:
         chosen = _chosen(dataset, base, where, out, done)
-    copies = find_changes(dataset, out, done, chosen)
-    if copies:
+    changes = find_changes(dataset, out, done, chosen)
+    if changes:
         record = record.model_copy(update={"complete": False})
     try:
         make_folder(out)
@@ -207,7 +207,7 @@ def prepare(
     total, notes = sum(samples.values()), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
-    return replace(plan, _copies=copies.reasons)
+    return replace(plan, _left_out=changes.reasons)
 
 
 def _chosen(

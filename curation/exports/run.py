@@ -7,7 +7,7 @@ from functools import partial
 import ray
 
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._copies import find_changes
+from faceloom.curation.exports._left_out import find_changes
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import fragment_path, read_fragment, write_fragment, write_lists_of
 from faceloom.curation.exports.plan import RECORD, ExportPlan
@@ -53,7 +53,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
                 raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
             try:
                 # Only when a better clip has been cut is it known whether its copy is needed.
-                while self._follow_copies():
+                while self._follow_dataset():
                     self._engine(resources).run()
                     self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
             finally:
@@ -65,8 +65,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
             write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
             plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
 
-    def _follow_copies(self) -> bool:
-        """Remove worse copies from the export, and plan those that are needed after all. Returns whether a part is left."""
+    def _follow_dataset(self) -> bool:
+        """Remove what the dataset leaves out, and plan what is needed after all. Returns whether a part is left."""
         plan = self._plan
         changes = find_changes(plan.dataset, plan.out, plan.done, plan.chosen)
         samples_done = plan.samples_done - sum(len(read_fragment(plan.out, part)) for part in changes.lacking)
@@ -75,7 +75,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             changes.apply(plan.out, plan.target)
         except OSError as error:
             raise unwritable(plan.out, error) from None
-        self._plan = replace(plan, done=plan.done - changes.lacking, samples_done=samples_done, _copies=changes.reasons)
+        self._plan = replace(plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons)
         if changes.lacking:
             self.progress = Progress(plan.samples, samples_done)
         return len(self._plan.done) < plan.parts

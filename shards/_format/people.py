@@ -40,6 +40,7 @@ A lane is ``sure`` if it is well within the limit of its person, and near nobody
 it may show. The samples of a lane that is not ``chosen`` reach no export and no training run."""
 COLUMNS = ("person", "person_name")
 """Those that join the ledger."""
+_CHOICE = b"choice"
 
 EMBEDDINGS_TABLE = "embeddings"
 EMBEDDING_COLUMNS = {
@@ -73,7 +74,24 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
 
 def write_people(root: Path, people: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
-    write_table(root / PEOPLE_NAME, people.replace_schema_metadata({"base": base}))
+    write_table(root / PEOPLE_NAME, people.replace_schema_metadata({**_choice_of(people), b"base": base}))
+
+
+def has_choice(people: pa.Table) -> bool:
+    """Whether ``--person`` has chosen among the ``people``, even if it has chosen all that there are so far."""
+    return bool(_choice_of(people)) or not pc.all(people["chosen"], min_count=0).as_py()
+
+
+def with_choice(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | None) -> pa.Table:
+    """``people`` of whom those with the ids ``chosen`` are chosen. None: everybody is, also whoever is found later."""
+    column = pa.repeat(True, len(people)) if chosen is None else pc.is_in(people["person"], chosen)
+    people = people.set_column(people.column_names.index("chosen"), SCHEMA.field("chosen"), column)
+    others = {key: value for key, value in (people.schema.metadata or {}).items() if key != _CHOICE}
+    return people.replace_schema_metadata(others if chosen is None else {**others, _CHOICE: b"yes"})
+
+
+def _choice_of(people: pa.Table) -> dict[bytes, bytes]:
+    return {key: value for key, value in (people.schema.metadata or {}).items() if key == _CHOICE}
 
 
 def with_people(rows: pa.Table, people: pa.Table) -> pa.Table:

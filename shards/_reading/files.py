@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
+from faceloom.shards._format.left_out import FILES, read_left_out
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
-from faceloom.shards._format.worse_copies import COPIES_NAME, left_out, read_copies
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError
@@ -81,14 +81,13 @@ class DatasetFiles:
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
-    def worse_copies(self) -> dict[int, frozenset[str]]:
-        """The samples that have a better copy, by part. Raises :class:`UserError` if their table cannot be read."""
+    def left_out(self) -> dict[int, frozenset[str]]:
+        """The samples that training leaves out, by part. Raises :class:`UserError` if a table cannot be read."""
         remote = "://" in self.root
-        if remote and not self._has(COPIES_NAME):
-            return {}
-        worse = left_out(read_copies(location(self.root) if remote else Path(self.root)))
+        names = [name for name in FILES if not remote or self._has(name)]
+        rows = read_left_out(location(self.root) if remote else Path(self.root), names)
         found: dict[int, set[str]] = {}
-        for part, clip in zip(worse["part"].to_pylist(), worse["clip_id"].to_pylist(), strict=True):
+        for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
             found.setdefault(part, set()).add(clip)
         return {part: frozenset(clips) for part, clips in found.items()}
 

@@ -17,17 +17,17 @@ logger = logging.getLogger(__name__)
 
 
 def open_datasets(roots: Sequence[Path], fields: Sequence[str], config: DataConfig) -> tuple[ShardedDataset, ...]:
-    """The datasets at ``roots``, each of which is a folder or a URL, without the worse copies that a build has found.
+    """The datasets at ``roots``, each of which is a folder or a URL, without the samples that a build leaves out.
 
     Raises :class:`UserError` if the cache cannot be created or is smaller than a shard, and like :class:`ShardedDataset`.
     """
     # A model that began on the pixels in the base goes on with them after SigLIP's tokens were added.
     ignore = [TOKENS_LAYER] if config.face_tokens == "patches" else []
     if not any(map(is_remote, roots)):
-        return tuple(ShardedDataset(root, fields, ignore=ignore, best_copies=True) for root in roots)
+        return tuple(ShardedDataset(root, fields, ignore=ignore, leave_out=True) for root in roots)
     copies = shared_cache(config.cache, config.cache_mib)
     datasets = tuple(
-        ShardedDataset(str(root), fields, cache=copies if is_remote(root) else None, ignore=ignore, best_copies=True)
+        ShardedDataset(str(root), fields, cache=copies if is_remote(root) else None, ignore=ignore, leave_out=True)
         for root in roots
     )
     _check_size([dataset for root, dataset in zip(roots, datasets, strict=True) if is_remote(root)], config.cache_mib)

@@ -1,0 +1,93 @@
+"""Keeps out of an export what its dataset leaves out, and lets it back in. A copy stays out only while the better one is in."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import pyarrow as pa
+
+from faceloom.curation.exports._takedown import remove_files
+from faceloom.curation.exports.outcomes import fragment_path, is_left_out_by_dataset, read_fragment
+from faceloom.curation.exports.targets import Target
+from faceloom.shards._format.left_out import FILES, despite, read_left_out, reasons_of
+from faceloom.shards._format.storage import write_table
+
+_Row = dict[str, object]
+
+
+@dataclass(frozen=True)
+class Changes:
+    """What an export must change. ``reasons`` has all samples that it leaves out, by clip id.
+
+    The parts ``outdated`` do not say so yet, or have clips that are no longer ``chosen``. The parts ``lacking`` are without
+    a clip that is needed now.
+    """
+
+    reasons: Mapping[str, str]
+    outdated: frozenset[int]
+    lacking: frozenset[int]
+    chosen: frozenset[str] | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self.outdated or self.lacking)
+
+    def apply(self, out: Path, target: Target) -> None:
+        """Change the export ``out``, whose lease the caller holds, and whose record says that it is incomplete."""
+        if not (self or self.reasons or self.chosen):
+            return
+        # Also of clips that a killed run has cut, but not committed. Rows come last, so that a kill here is made up for.
+        remove_files(out, target, self._goes, packed=bool(self.outdated))
+        for part in self.lacking:
+            fragment_path(out, part).unlink()
+        for part in self.outdated - self.lacking:
+            fragment = read_fragment(out, part)
+            rows = _updated(fragment.to_pylist(), self.reasons, self.chosen)
+            write_table(fragment_path(out, part), pa.Table.from_pylist(rows, fragment.schema))
+
+    def _goes(self, clip: str) -> bool:
+        return clip in self.reasons or (self.chosen is not None and clip not in self.chosen)
+
+
+def find_changes(
+    dataset: Path, out: Path, done: Collection[int], chosen: Sequence[Collection[str]] | None = None
+) -> Changes:
+    """Compare the parts ``done`` of the export ``out`` with what ``dataset`` leaves out, and with the clips ``chosen``.
+
+    A copy takes the place of a better clip that is not chosen, has failed or is left out. Raises :class:`UserError` if a
+    table cannot be read.
+    """
+    if chosen is None and not any((dataset / name).exists() for name in FILES):
+        return Changes({}, frozenset(), frozenset())
+    left_out, wanted = read_left_out(dataset), None if chosen is None else frozenset[str]().union(*chosen)
+    missing = set()
+    if better := set(left_out["instead"].combine_chunks().flatten().to_pylist()):
+        missing = set() if wanted is None else better - wanted
+        for part in done:
+            rows = (row for row in read_fragment(out, part).to_pylist() if row["clip_id"] in better)
+            missing |= {row["clip_id"] for row in rows if row["outcome"] != "exported" and not is_left_out_by_dataset(row)}
+    reasons = reasons_of(despite(left_out, pa.array(missing, pa.string())))
+    outdated, lacking = set(), set()
+    for part in done:
+        fragment = read_fragment(out, part)
+        if not reasons and chosen is None and fragment["message"].null_count == len(fragment):
+            continue
+        had = fragment.to_pylist()
+        if _updated(had, reasons, wanted) != had:
+            outdated.add(part)
+        is_back = any(is_left_out_by_dataset(row) and row["clip_id"] not in reasons for row in had)
+        if is_back or (chosen is not None and not {row["clip_id"] for row in had}.issuperset(chosen[part])):
+            lacking.add(part)
+    return Changes(reasons, frozenset(outdated), frozenset(lacking), wanted)
+
+
+def _updated(rows: Iterable[_Row], reasons: Mapping[str, str], chosen: Collection[str] | None) -> list[_Row]:
+    return [_with_reason(row, reasons) for row in rows if chosen is None or row["clip_id"] in chosen]
+
+
+def _with_reason(row: _Row, reasons: Mapping[str, str]) -> _Row:
+    """The row of a fragment as it is if ``reasons`` name its clip. One that the export itself has left out stays."""
+    reason = reasons.get(str(row["clip_id"]))
+    if reason is None or (row["outcome"] == "left out" and not is_left_out_by_dataset(row)):
+        return row
+    same = {name: row[name] for name in ("clip_id", "source_key", "caption")}
+    return dict.fromkeys(row) | same | {"outcome": "left out", "message": reason}

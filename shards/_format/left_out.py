@@ -1,0 +1,88 @@
+"""The samples that a dataset has, but that exports and training leave out, each with its reason.
+
+Nothing is stored for this. A new kind of reason adds its file to :data:`FILES`, its words to :data:`REASONS`, and its
+samples to :func:`read_left_out`.
+"""
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.people import PEOPLE_NAME, has_choice, read_people
+from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.worse_copies import COPIES_NAME, left_out, read_copies
+from faceloom.shards.dataset import LEDGER_FOLDER
+
+FILES = (PEOPLE_NAME, COPIES_NAME)
+"""A dataset without any of these leaves nothing out."""
+OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
+REASONS = (OTHER_PERSON, IS_COPY)
+"""How the reasons begin. That of a copy goes on with the source of the better one."""
+SCHEMA = pa.schema(
+    [("clip_id", pa.string()), ("part", pa.int32()), ("reason", pa.string()), ("instead", pa.list_(pa.string()))]
+)
+"""``instead`` has the samples that take this one's place. It is null for a sample that is not wanted in any case."""
+
+
+def read_left_out(root: Path, files: Collection[str] = FILES) -> pa.Table:
+    """A row for each such sample of the dataset ``root``, which has at most these ``files``.
+
+    Raises :class:`UserError` if a table cannot be read.
+    """
+    others = _not_chosen(root) if PEOPLE_NAME in files else SCHEMA.empty_table()
+    if COPIES_NAME not in files:
+        return others
+    worse = left_out(read_copies(root))
+    ids = others["clip_id"].combine_chunks()
+    reasons = pc.binary_join_element_wise(IS_COPY, worse["better_source"], "")
+    copies = pa.table([worse["clip_id"], worse["part"], reasons, worse["better_samples"]], schema=SCHEMA)
+    return pa.concat_tables([others, despite(copies.filter(pc.invert(pc.is_in(copies["clip_id"], ids))), ids)])
+
+
+def despite(rows: pa.Table, missing: pa.Array) -> pa.Table:
+    """Those ``rows`` that are still left out if the samples ``missing`` cannot take their place."""
+    instead = rows["instead"].combine_chunks()
+    needed = pc.list_parent_indices(instead).filter(pc.is_in(pc.list_flatten(instead), missing))
+    return rows.filter(pc.invert(pc.is_in(pa.array(range(len(rows)), pa.int64()), needed)))
+
+
+def unwanted(rows: pa.Table) -> pa.Array:
+    """The ids of those ``rows`` that are left out in any case."""
+    return rows["clip_id"].filter(pc.is_null(rows["instead"])).combine_chunks()
+
+
+def reasons_of(rows: pa.Table) -> dict[str, str]:
+    """The reasons by clip id."""
+    ids, reasons = rows["clip_id"].to_pylist(), pc.dictionary_encode(rows["reason"].combine_chunks())
+    words = reasons.dictionary.to_pylist()  # one string for millions of samples
+    return {clip: words[at] for clip, at in zip(ids, reasons.indices.to_pylist(), strict=True)}
+
+
+def _not_chosen(root: Path) -> pa.Table:
+    """After a choice, a sample must be known to show a chosen person. One that was added since then is not."""
+    people = read_people(root, ["track", "chosen"])
+    if not has_choice(people) or not (found := list(_samples(root))):
+        return SCHEMA.empty_table()
+    samples = pa.concat_tables(found)
+    chosen = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
+    others = samples.filter(pc.invert(pc.is_in(samples["track"], chosen)))
+    more = [pa.repeat(OTHER_PERSON, len(others)), pa.nulls(len(others), SCHEMA.field("instead").type)]
+    return pa.table([others["clip_id"], others["part"], *more], schema=SCHEMA)
+
+
+def _samples(root: Path) -> Iterator[pa.Table]:
+    """``clip_id``, ``part`` and ``track`` of the samples in each fragment of the ledger."""
+    for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
+        try:
+            with pq.ParquetFile(source) as file:
+                rows = file.read(columns=["clip_id", "of_clip", "track", "outcome"], use_threads=False)
+        except (pa.ArrowException, OSError) as error:
+            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
+        rows = rows.filter(pc.equal(rows["outcome"], "kept"))
+        part = pa.repeat(pa.scalar(int(path.stem.removeprefix("part-")), pa.int32()), len(rows))
+        yield pa.table({"clip_id": rows["clip_id"].cast(pa.string()), "part": part, "track": track_of(rows)})
