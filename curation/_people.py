@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from pydantic import Field
+from pydantic import Field, PrivateAttr
 
 from faceloom.config import Section
 
@@ -17,3 +17,11 @@ class PeopleConfig(Section):
     """The recognition network."""
     max_distance: float | None = Field(None, gt=0)
     """Groups of faces are one person if their embeddings are at most this far apart. By default, the network's own limit."""
+    photos: tuple[str, ...] = Field((), exclude_if=lambda photos: not photos)
+    """The sha256 of each photo that a build was begun with. ``--person`` sets it."""
+    max_photo_distance: float | None = Field(None, gt=0, exclude_if=lambda distance: distance is None)
+    """A face that is further from all of these photos is not followed. ``--person`` sets a generous limit; with ``null``,
+    the build follows everybody."""
+
+    _faces: tuple[tuple[float, ...], ...] = PrivateAttr(())
+    """The embeddings of the ``photos``, while a build has these. They are never stored."""

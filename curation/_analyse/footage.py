@@ -15,7 +15,17 @@ from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.shots import find_shots
 from faceloom.curation._analyse.store import NotAnalysed, Store, T, Table, digest
-from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBEDDINGS, EMBLEMS, OVERLAYS, PANELS, SHOTS, TRACKS
+from faceloom.curation._analyse.tables import (
+    CENSUS,
+    CHANGES,
+    EMBEDDINGS,
+    EMBLEMS,
+    OVERLAYS,
+    PANELS,
+    PHOTO_DISTANCES,
+    SHOTS,
+    TRACKS,
+)
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._analyse.track import Sightings, _reader_for, sight
 from faceloom.curation._clock import StepClock
@@ -163,6 +173,15 @@ class Footage:
                 return None
 
         return [one(at) for at in range(len(lanes))]
+
+    def photo_distance(self, lane: LaneEmbedding) -> float | None:
+        """How far ``lane`` is from the nearest of ``people.photos``. Without the photos, None unless it is stored."""
+        people = self._config.people
+        seen = [each for each in (lane.embedding, lane.stranger) if each is not None]
+        if not people._faces:
+            return self.store.peek(PHOTO_DISTANCES, [people.photos, seen])
+        distance = np.linalg.norm(np.array(seen)[:, None] - np.array(people._faces), axis=2).min()
+        return self.store.note(PHOTO_DISTANCES, [people.photos, seen], round(float(distance), 4))
 
     def overlays(self, sampling: Sampling, looks: Looks) -> Overlays | None:
         """Those of the shot ``sampling``, whose census frames are ``looks``; None if they are not searched for."""

@@ -27,7 +27,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.rules.table import first_failure
+from faceloom.curation.rules.table import NOT_IN_PHOTOS, first_failure
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Region
 
@@ -179,7 +179,8 @@ class Analyst:
         if any(lane.ended is None for lane in lanes):
             lanes = self._with_overlays(lanes, sampling, looks)
             followed = [lane.followed.census for lane in lanes if lane.followed is not None]
-            others = onlookers(followed, sampling, self.footage, self.canonical, config)
+            skipped = sum(lane.ended is not None and lane.ended.rule == NOT_IN_PHOTOS for lane in lanes)
+            others = onlookers(followed, sampling, self.footage, self.canonical, config, skipped)
         empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
         lanes += [self._lane((shot[0] + start, shot[0] + stop), known, *empty) for start, stop in runs_of(nobody)]
         return ShotAnalysis(lanes, others)
@@ -205,6 +206,8 @@ class Analyst:
         clear = clear_of_others(census, sampling.times_s, config)
         statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config), **of_shot}
         statistics |= _best_sizes(census, config)
+        if embedding and config.people.photos and (distance := self.footage.photo_distance(embedding)) is not None:
+            statistics["photo_distance"] = distance
         panel = None if census.content == looks.content else census.content
         lane = replace(lane, statistics=statistics, is_person=not person.aside, panel=panel, census=census)
         lane = replace(lane, embedding=embedding)

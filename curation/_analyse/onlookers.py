@@ -21,10 +21,15 @@ _LEAST_LOOKS = 2  # what is seen only once is more often a hand or a pattern tha
 
 
 def onlookers(
-    followed: Sequence[Census], sampling: Sampling, footage: Footage, canonical: CanonicalFace, config: CurationConfig
+    followed: Sequence[Census],
+    sampling: Sampling,
+    footage: Footage,
+    canonical: CanonicalFace,
+    config: CurationConfig,
+    skipped: int = 0,
 ) -> list[Shot]:
     """The others in the frames of ``sampling`` who are seen most. ``followed`` is its census, for each person who is
-    followed.
+    followed. So many are ``skipped`` for not being the wanted person; they take nobody's place.
 
     There are none unless the settings ask who speaks. Posters and mirror images do not count.
     """
@@ -42,7 +47,7 @@ def onlookers(
         if len(track.keys() & together) >= _LEAST_LOOKS and known.isdisjoint(map(id, track.values()))
     ]
     shots = []
-    for track in sorted(tracks, key=lambda each: -sum(face.box.height for face in each.values()))[:_MOST]:
+    for track in sorted(tracks, key=lambda each: -sum(face.box.height for face in each.values()))[: _MOST + skipped]:
         first_s, last_s = cast.times_s[[max(min(track) - 1, 0), min(max(track) + 1, len(cast.times_s) - 1)]]
         seen = np.flatnonzero((first_s <= sampling.times_s) & (sampling.times_s <= last_s))
         own = Cast(cast.times_s, [track.get(look) for look in range(len(cast.main))], [[] for _ in cast.main])

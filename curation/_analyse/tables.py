@@ -182,6 +182,14 @@ EMBEDDINGS: Table[LaneEmbedding] = Table(
     lambda row: LaneEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
 )
 
+PHOTO_DISTANCES: Table[float] = Table(
+    "photo_distances",
+    1,
+    {"distance": pa.float64()},
+    lambda distance: {"distance": distance},
+    lambda row: row["distance"],
+)
+
 
 def _encode_overlays(overlays: Overlays) -> Row:
     return {

@@ -28,6 +28,7 @@ LABELS = {
     "face_too_small": "face too small",
     "face_too_small_in_window": "face too small for the crop",
     "face_too_large": "face too close",
+    "other_person": "not the person in the photos",
     "face_lost": "face turned away, hidden or gone",
     "shot_too_short": "shot too short",
     "second_face_in_shot": "not alone for long enough",

@@ -114,7 +114,9 @@ def _read(out: Path) -> tuple[pa.Table, int] | None:
         return None
     try:
         table = pq.read_table(path, page_checksum_verification=True)
-        return table.select(["clip_id", *{"chosen"}.intersection(table.column_names)]), int((table.schema.metadata or {})[b"parts"])
+        return table.select(["clip_id", *{"chosen"}.intersection(table.column_names)]), int(
+            (table.schema.metadata or {})[b"parts"]
+        )
     except (pa.ArrowException, OSError, KeyError, ValueError) as error:
         reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None

@@ -1,4 +1,4 @@
-"""Keeps out of an export what its dataset leaves out, and lets it back in. A copy stays out only while the better one is in."""
+"""Keeps out of an export what its dataset leaves out, and lets it back in when that changes."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -64,7 +64,9 @@ def find_changes(
         missing = set() if wanted is None else better - wanted
         for part in done:
             rows = (row for row in read_fragment(out, part).to_pylist() if row["clip_id"] in better)
-            missing |= {row["clip_id"] for row in rows if row["outcome"] != "exported" and not is_left_out_by_dataset(row)}
+            missing |= {
+                row["clip_id"] for row in rows if row["outcome"] != "exported" and not is_left_out_by_dataset(row)
+            }
     reasons = reasons_of(despite(left_out, pa.array(missing, pa.string())))
     outdated, lacking = set(), set()
     for part in done:

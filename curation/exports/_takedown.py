@@ -56,7 +56,9 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
             "reference" in target.parts and bool(_values(left, "source_key") & _values(gone, "source_key"))
         ) or (target.paired and _driven_by(taken_down, left, _values(ledger, "dataset")))
         # A copy that stays takes the place of a better one that goes.
-        cut_again = cut_again or any(is_left_out_by_dataset(row) and row["clip_id"] not in out_still for row in left.to_pylist())
+        cut_again = cut_again or any(
+            is_left_out_by_dataset(row) and row["clip_id"] not in out_still for row in left.to_pylist()
+        )
         if cut_again or len(gone):
             lost = rows if cut_again else gone
             losses.append(

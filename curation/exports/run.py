@@ -75,7 +75,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
             changes.apply(plan.out, plan.target)
         except OSError as error:
             raise unwritable(plan.out, error) from None
-        self._plan = replace(plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons)
+        self._plan = replace(
+            plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons
+        )
         if changes.lacking:
             self.progress = Progress(plan.samples, samples_done)
         return len(self._plan.done) < plan.parts

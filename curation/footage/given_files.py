@@ -26,14 +26,14 @@ pi_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_images=Fa
 _DAMAGED = (OSError, ValueError, SyntaxError, EOFError, IndexError, RuntimeError)
 
 
-def read_image(path: Path) -> Picture:
+def read_image(path: Path, option: str = "portrait") -> Picture:
     """The picture in ``path`` as it is meant to be seen: uint8 RGB ``[H, W, 3]``.
 
     It is rotated as its Exif tag says. Colours in another profile, or in CMYK, are converted to sRGB. Transparent parts show
     white. If the file has several pictures, this is the first. Raises :class:`UserError`, naming the file and the remedy, for
-    a file that cannot be read or that has more than :data:`MAX_IMAGE_PIXELS`.
+    a file that cannot be read or that has more than :data:`MAX_IMAGE_PIXELS`. ``option`` is the one that gave the file.
     """
-    with _opened(path) as image:
+    with _opened(path, option) as image:
         return np.asarray(_in_srgb(ImageOps.exif_transpose(image)), np.uint8)
 
 
@@ -66,12 +66,12 @@ def check_writable(out: Path, option: str = "out") -> None:
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[Image.Image]:
+def _opened(path: Path, option: str = "portrait") -> Iterator[Image.Image]:
     """The picture in ``path``, not decoded yet. Errors in the block are reported like those of opening it."""
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise UserError(f"cannot read {path}: {error.strerror}; give another image with --portrait") from None
+        raise UserError(f"cannot read {path}: {error.strerror}; give another image with --{option}") from None
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", Image.DecompressionBombWarning)  # the limit below replaces Pillow's

@@ -112,6 +112,7 @@ EFFECTS: tuple[Effect, ...] = (
             "identity_check.max_shift_cm",
             "identity_check.min_similarity",
             "inset.max_support",
+            "people.max_photo_distance",
             "occlusion.max_occluded_share",
             "motion",
         ),
@@ -236,6 +237,7 @@ EFFECTS: tuple[Effect, ...] = (
     ),
     Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
     Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
+    Effect(("people.photos",), "measurement", "decides who is followed", frozenset({"photo_distance"})),
     Effect(("people",), "sample", "decides whether and how faces are sorted into people"),
     Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
     Effect(

@@ -30,6 +30,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "face_too_small": ("the face is {} high", "px"),
     "face_too_small_in_window": ("the face fills {} of the height of the tightest crop", "%"),
     "face_too_large": ("the face fills {} of the picture's height", "%"),
+    "other_person": ("is somebody else: the distance from the nearest photo of --person is {}", ""),
     "face_lost": ("the face can be followed for {}", "s"),
     "shot_too_short": ("the face can be followed for {} without a cut", "s"),
     "second_face_in_shot": ("the face is alone in the picture for {} without a cut", "s"),

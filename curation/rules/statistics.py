@@ -78,6 +78,7 @@ _TABLE = (
         "census",
         "median height of the main face as a share of the picture's height, without the source's bars",
     ),
+    Statistic("photo_distance", "score", "census", "with --person: distance of the face from the nearest photo"),
     Statistic("cuts", "cuts", "track", "number of cuts in the clip"),
     Statistic("dissolves", "dissolves", "track", "number of stretches in which one picture fades into another"),
     Statistic(

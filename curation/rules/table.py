@@ -35,6 +35,8 @@ from faceloom.curation.rules.statistics import Scope
 from faceloom.shards.schema import HEIGHT
 
 _DEFAULTS = CurationConfig()
+NOT_IN_PHOTOS = "other_person"
+"""The rule by which a build that was begun with photos skips other people."""
 
 
 @dataclass(frozen=True)
@@ -142,6 +144,7 @@ RULES: tuple[Rule, ...] = (
         setting("character.max_face_frame_share"),
         at_most=True,
     ),
+    Rule(NOT_IN_PHOTOS, "census", statistic("photo_distance"), setting("people.max_photo_distance"), at_most=True),
     Rule("face_lost", "track", statistic("track_run_s"), _LEAST_S),
     Rule("shot_too_short", "track", statistic("shot_run_s"), _LEAST_S),
     Rule("second_face_in_shot", "track", statistic("single_run_s"), _LEAST_S),

@@ -90,6 +90,7 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     more = [word for each in request.columns for word in ("--column", each)]
     options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
     more += [word for option, value in options.items() if value for word in (option, str(value))]
+    more += [word for who in request.person for word in ("--person", str(who))]
     more += str(request.selection).split() if recipe.target and request.selection else []
     for gain_s, open_s, change in best:
         sure = f"about {amount(gain_s, result.seconds_in)} more" if gain_s > least_s else None

@@ -26,6 +26,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     out: str | Path,
     *,
     target: str | None = None,
+    person: str | Path | Sequence[str | Path] = (),
     config: str | Path | None = None,
     settings: Mapping[str, object] | None = None,
     measures: Sequence[str | Measure | type[Measure]] = (),
@@ -55,6 +56,9 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     columns of a list mean, as ``--column`` does: ``{"cue": "start", "take_time": "label"}``. ``measures`` are filters of your
     own (:class:`Measure`), or what ``--measure`` takes. Progress goes to standard error, unless ``quiet``.
 
+    ``person`` keeps only these people in exports and training. Each is a photo, a folder of photos of one person, a name from
+    the list of clips, or a person's id. The choice stays until another is made; ``"all"`` takes it back.
+
     ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
     chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
 
@@ -75,6 +79,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         footage=expanded(footage),
         out=expanded(out),
         target=target,
+        person=[person] if isinstance(person, str | Path) else list(person or ()),
         config=None if config is None else str(expanded(config)),
         overrides=overrides_of(settings),
         frames=frames,

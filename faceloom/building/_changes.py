@@ -107,7 +107,10 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
         words += ["--pairs", "FILE"]
     words += ["--other-voices"] * recipe.other_voices
     words += [word for each in recipe.measures for word in ("--measure", each if isinstance(each, str) else _HINT)]
-    return shlex.join([*words, *more, *(word for each in recipe.overrides for word in ("--set", each))])
+    overrides = [each for each in recipe.overrides if not each.startswith("people.photos=")]
+    if len(overrides) < len(recipe.overrides) and "--person" not in more:
+        words += ["--person", "PHOTO"]
+    return shlex.join([*words, *more, *(word for each in overrides for word in ("--set", each))])
 
 
 def _as_asked(lengths: Lengths, target: Target) -> Frames | None:

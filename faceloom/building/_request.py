@@ -53,6 +53,7 @@ class Request:
     other_voices: bool = False
     limit: int | None = None
     reuse: Path | None = None
+    person: Sequence[str | Path] = ()
 
     @property
     def recipe(self) -> Recipe:
@@ -69,6 +70,11 @@ class Request:
     @property
     def audit(self) -> Path:
         return self.out / "audit.html"
+
+    @property
+    def people_sheet(self) -> Path:
+        """Shows the people among whom a photo could not decide."""
+        return self.out / "people.png"
 
     @property
     def export(self) -> Path:

@@ -22,6 +22,8 @@ from faceloom.building._footage import is_given_manifest, list_footage
 from faceloom.building._hardware import Hardware, memory_note
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._people import sort_people
+from faceloom.building._person.choosing import choose_people
+from faceloom.building._person.wanted import Wanted, with_export
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._reuse import EarlierBuild
@@ -74,7 +76,7 @@ class Build:
     """One run of ``request``. Everything here raises :class:`UserError`, and the same request resumes afterwards."""
 
     def __init__(self, request: Request, console: Console) -> None:
-        request, self._transcripts = LateTranscripts.split_off(request)
+        request, self._transcripts = LateTranscripts.split_off(with_export(request))
         self._console = console
         self._begun = request.begun_with()
         self._earlier = None if request.reuse is None else EarlierBuild.at(request.reuse, request.dataset)
@@ -93,7 +95,7 @@ class Build:
 
     def show_plan(self) -> None:
         """Print what :meth:`run` would do. Writes no file and downloads no model."""
-        with self._listed() as manifest:
+        with self._listed(downloads=False) as manifest:
             self._print_plan(*self._fitted(manifest, None))
             self._say(self._neighbours.plan_lines())
 
@@ -106,6 +108,7 @@ class Build:
 
         with self._listed() as manifest:
             fetch_large_models(self._config)
+            self._wanted.refuse_without_photos(self._config)
             plan, sizes = self._connected(manifest, self._prepared(self._config, manifest))
             self._print_plan(plan, sizes)
             earlier = self._earlier.index() if self._earlier else None
@@ -125,6 +128,8 @@ class Build:
             table.add_row(
                 "export", Text(f"{request.export}: {in_words(options.frames)} frames for {request.target}{shape}")
             )
+        if request.person:
+            table.add_row("person", Text(self._wanted.in_words(plan.config)))
         if self._transcripts is not None:
             table.add_row("words", "samples without a transcript get one")
         self._console.print(table)
@@ -141,6 +146,7 @@ class Build:
             self._neighbours.apply(request.dataset)
             of_files = list(self._neighbours.lines())
             people = sort_people(request.dataset, self._earlier.dataset if self._earlier else None, self._console)
+            choice = choose_people(request, self._wanted, self._config)
             from faceloom.building._advice import advice_lines
             from faceloom.curation.audit.page.page import write_page
 
@@ -148,6 +154,7 @@ class Build:
                 if not DatasetRecord.load(request.dataset).manifest.clips:
                     raise UserError(f"all clips of {request.footage} were taken down; add other footage")
                 write_page(request.dataset, request.audit)
+            people += choice.lines()
             copies = find_copies(request.dataset, self._console)
             exported, of_export = (
                 (None, self._export_notes()) if request.target is None else self._export(request.target)
@@ -171,8 +178,11 @@ class Build:
         return result
 
     @contextmanager
-    def _listed(self) -> Iterator[Path]:
-        """A temporary manifest of the footage. Errors in the block name the footage in its place."""
+    def _listed(self, *, downloads: bool = True) -> Iterator[Path]:
+        """A temporary manifest of the footage. Errors in the block name the footage in its place.
+
+        Photos of ``--person`` are looked at, unless that takes ``downloads``.
+        """
         footage = self._request.footage
         with attempts(self._config.storage) as transfers:
             manifest = transfers.scratch.file(".parquet")
@@ -182,6 +192,10 @@ class Build:
                     self._earlier.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self._request.columns)
                 self._neighbours = Neighbours(footage, manifest, self._config.beside, is_manifest=given)
+                reused = self._earlier.dataset if self._earlier else None
+                self._wanted = Wanted.of(self._request, self._config, manifest, reused, downloads=downloads)
+                self._config = self._wanted.fitted(self._config)
+                self._say(self._wanted.notes)
                 yield manifest
             except UserError as error:
                 raise UserError(str(error).replace(str(manifest), str(footage))) from None
@@ -218,7 +232,7 @@ class Build:
         address = self._request.address
         resources = _foreseen.resources(address)
         hardware, begun = Hardware.of_cluster(address), self._begun is not None
-        config = self._request.recipe.settings(hardware, self._begun)
+        config = self._wanted.fitted(self._request.recipe.settings(hardware, self._begun))
         plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
         sizes = pool_sizes(config.run, resources, config)
         self._say(choice_lines(plan.config, hardware, sizes, begun=begun))
@@ -247,6 +261,7 @@ class Build:
             which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
             self._say([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
             return beyond_limit
+        self._wanted.refuse_without_photos(self._config)
         plan, sizes = self._connected(manifest, plan)
         self._keep_manifest(plan)
         log = logs.default_file(request.dataset, "curate")
@@ -309,6 +324,8 @@ class Build:
             return []
         record = exports.read_record(folder)
         if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
+            if self._request.person:
+                return [f"note: {folder} does not follow this choice yet; run the command that made it again"]
             return []
         return [f"note: {folder} lacks some samples; to export them, run this again with --for {record.trainer}"]
 

@@ -46,6 +46,15 @@ def build(
         ),
     ],
     target: Trainer = None,
+    person: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--person",
+            metavar="WHO",
+            help="Export and train on only this person: a photo, a folder of photos, a name from your list, or an id of "
+            "`faceloom people`. May be repeated. The choice stays until you make another; `all` takes it back.",
+        ),
+    ] = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
     frames: Frames = None,
@@ -101,6 +110,7 @@ def build(
         other_voices=other_voices,
         limit=limit,
         reuse=reuse,
+        person=person or (),
     )
     job = Build(request, text_console())
     if plan and sample:

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.people import SCHEMA, read_people, write_people
+from faceloom.shards._format.people import SCHEMA, has_choice, read_people, write_people
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._people.doubts import doubts
 from faceloom.shards._people.evidence import evidence, names_of
@@ -84,9 +84,9 @@ def _table(
     }
     columns["person_name"] = _commonest(columns["person"], columns["person_name"])
     # Where somebody was chosen, a new face is not. Elsewhere everybody is.
-    everybody = pc.all(before["chosen"], min_count=0)
+    everybody = not has_choice(before)
     columns["chosen"] = _commonest(columns["person"], columns["chosen"]).fill_null(everybody)
-    return pa.table(columns, SCHEMA)
+    return pa.table(columns, SCHEMA).replace_schema_metadata(before.schema.metadata)
 
 
 def _whole(column: pa.Array | pa.ChunkedArray) -> pa.Array:

@@ -14,6 +14,7 @@ from tests.curation.expression_json import from_json
 # Thresholds for rules that are off by default, by section and setting. Here, every rule is on.
 SWITCHED_ON: dict[str, dict[str, float]] = {
     "character": {"max_silhouette_share": 0.05, "max_passer_share": 0.02},
+    "people": {"max_photo_distance": 0.6},
     "sound": {"min_speech_share": 0.5, "max_still_lips_share": 0.2, "min_sync_gain": 0.1, "max_offset_ms": 120},
     "text": {"max_share": 0.01, "max_face_share": 0.05},
 }
@@ -40,6 +41,7 @@ GOOD = {
     "people": 1.0,
     "posters": 0.0,
     "mirrors": 0.0,
+    "photo_distance": 0.4,
     "face_height_px": 200.0,
     "face_frame_share": 0.28,
     "cuts": 0.0,
@@ -123,6 +125,7 @@ TABLE = [
     ("inset", {"inset": 0.7}, {"inset": 0.75}, 0.75, 0.7),
     ("face_too_small", {"face_height_px": 64.0}, {"face_height_px": 63.9}, 63.9, 64),
     ("face_too_large", {"face_frame_share": 0.85}, {"face_frame_share": 0.86}, 0.86, 0.85),
+    ("other_person", {"photo_distance": 0.6}, {"photo_distance": 0.61}, 0.61, 0.6),
     ("face_lost", {"track_run_s": LEAST_S}, {"track_run_s": 2.5}, 2.5, LEAST_S),
     ("shot_too_short", {"shot_run_s": LEAST_S}, {"shot_run_s": 2.5}, 2.5, LEAST_S),
     ("second_face_in_shot", {"single_run_s": LEAST_S}, {"single_run_s": 2.5}, 2.5, LEAST_S),

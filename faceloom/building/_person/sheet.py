@@ -1,0 +1,77 @@
+"""``people.png``: the faces among which a photo could not decide."""
+
+from collections.abc import Sequence
+from io import BytesIO
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
+
+from faceloom.building._request import Request
+from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
+from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.ledger import read_fragments
+from faceloom.shards._format.storage import write_atomic
+from faceloom.shards.dataset import ledger_path
+from faceloom.storage.overwriting import begins_with
+
+if TYPE_CHECKING:
+    from faceloom.shards._people.matching import Candidate
+
+_SIDE, _LABEL_PX = 320, 44
+_AROUND = 1.6  # hair and chin, but no neighbour
+_DEADLINE_S = 120.0
+_MARK = "faceloom people"
+_is_ours = begins_with(rb"\x89PNG.*tEXtSoftware\x00" + _MARK.encode())
+
+
+def write_sheet(request: Request, candidates: Sequence["Candidate"]) -> str:
+    """Write the faces of ``candidates`` side by side. Returns a sentence that says where they are, or why not."""
+    path = request.people_sheet
+    if path.exists() and not _is_ours(path):
+        return f"there are no pictures, because {path} is another file"
+    sources = [_source(request.dataset, each) for each in candidates]
+    asked = [
+        (source, each.lane["best_s"], each.lane["best_box"]) for source, each in zip(sources, candidates, strict=True)
+    ]
+    faces = list(read_apart(_face, asked, _DEADLINE_S))
+    if all(isinstance(face, str) for face in faces):
+        return f"there are no pictures: {faces[0]}"
+    sheet = Image.new("RGB", (_SIDE * len(faces), _SIDE + _LABEL_PX), "white")
+    for at, (face, each) in enumerate(zip(faces, candidates, strict=True)):
+        if not isinstance(face, str):
+            sheet.paste(Image.fromarray(face), (at * _SIDE, 0))
+        middle = at * _SIDE + _SIDE // 2, _SIDE + _LABEL_PX // 2
+        ImageDraw.Draw(sheet).text(middle, each.person, "black", ImageFont.load_default(28), "mm")
+    mark, data = PngImagePlugin.PngInfo(), BytesIO()
+    mark.add_text("Software", _MARK)
+    sheet.save(data, "PNG", pnginfo=mark)
+    write_atomic(path, data.getvalue())
+    return f"pictures: {path}"
+
+
+def remove_sheet(request: Request) -> None:
+    """Delete the sheet of an earlier run."""
+    if request.people_sheet.is_file() and _is_ours(request.people_sheet):
+        request.people_sheet.unlink()
+
+
+def _source(dataset: Path, candidate: "Candidate") -> str:
+    (ledger,) = read_fragments([ledger_path(dataset, candidate.lane["part"])], ["clip_id", "path"])
+    return str(ledger["path"][ledger["clip_id"].to_pylist().index(candidate.lane["clip_id"])].as_py())
+
+
+def _face(asked: tuple[str, float, Sequence[float]]) -> np.ndarray | str:
+    """A square around the box at that time of the source, uint8 RGB; or why there is none."""
+    path, time_s, box = asked
+    if why := unreadable(path):
+        return why
+    try:
+        probed = probe(path)
+        (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
+    except Exception as error:  # the message then lacks only this picture
+        return note_of(error)
+    corners = np.reshape(box, (2, 2)) * frame.shape[1::-1]
+    (x, y), half = corners.mean(axis=0), _AROUND * np.ptp(corners, axis=0).max() / 2
+    return np.asarray(Image.fromarray(frame).crop((x - half, y - half, x + half, y + half)).resize((_SIDE, _SIDE)))

@@ -1,0 +1,183 @@
+"""What ``--person`` asks for, as far as that can be checked before any work."""
+
+import difflib
+import os
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+
+from faceloom.building._request import Request
+from faceloom.curation._photos import Photo, needs_download, photo_files, read_photos
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports.plan import RECORD, read_record
+from faceloom.curation.exports.targets import CAPTION
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.shards._format.people import read_people
+from faceloom.storage.location import is_remote
+
+EVERYBODY = "all"
+_GENEROUS = 1.1
+"""A face is skipped at this multiple of the distance at which two photos show two people."""
+
+
+def with_export(request: Request) -> Request:
+    """``request`` for the trainer of the build's export, if it changes who is chosen. Else that would keep the others."""
+    if not request.person or request.target or is_remote(request.out) or not (request.export / RECORD).is_file():
+        return request
+    record = read_record(request.export)
+    by_build = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
+    return replace(request, target=record.trainer) if by_build else request
+
+
+def start_again(request: Request) -> str:
+    """The remedy if this build cannot serve."""
+    return f"build into a new folder, with --reuse {shlex.quote(str(request.out))}"
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """The people of a ``request``: by ``ids``, by ``names`` as in ``person_name``, and by the ``photos`` of each."""
+
+    request: Request
+    ids: Sequence[str] = ()
+    names: Sequence[str] = ()
+    photos: Mapping[Path, Sequence[Photo]] = field(default_factory=dict)
+    """By file or folder, without those that show somebody else."""
+    faces: Mapping[str, np.ndarray] = field(default_factory=dict)
+    """The embeddings of all photos, by their sha256."""
+    skips_at: float | None = None
+    """If this request begins a build that skips other people: at which distance."""
+    notes: Sequence[str] = ()
+
+    @classmethod
+    def of(
+        cls, request: Request, config: CurationConfig, manifest: Path, reused: Path | None, *, downloads: bool
+    ) -> "Wanted":
+        """Look up what ``request`` names: in ``manifest``, among the people of its dataset or the ``reused`` one, or on disk.
+
+        Without ``downloads``, photos are read only if the networks are here. Raises :class:`UserError`.
+        """
+        is_new = request.begun_with() is None
+        if is_new and config.people.photos:
+            raise UserError("people.photos is set by --person; give the photos to that")
+        if not request.person:
+            return cls(request)
+        if EVERYBODY in request.person:
+            _check_everybody(request, config)
+            return cls(request)
+        if not config.people.find:
+            remedy = "leave people.find, character.each and run.store_analysis on" if is_new else start_again(request)
+            raise UserError(f"--person needs people.find, which this build does not have; {remedy}")
+        ids, names, paths = _sorted(request, manifest, reused)
+        files = {path: photo_files(path) for path in paths}
+        if not files:
+            return cls(request, ids, names)
+        if not downloads and needs_download(config.people.model):
+            return cls(request, notes=["note: the photos are checked when the build has fetched its networks"])
+        read, apart = read_photos([file for some in files.values() for file in some], config.people.model)
+        by_path = {photo.path: photo for photo in read}
+        photos = {path: _of_one_person(path, [by_path[file] for file in some], apart) for path, some in files.items()}
+        notes = [
+            stray_note(file, path) for path, some in files.items() for file in some if by_path[file] not in photos[path]
+        ]
+        limit = config.people.max_photo_distance
+        if "max_photo_distance" not in config.people.model_fields_set:
+            limit = round(_GENEROUS * apart, 2)
+        skips_at = limit if is_new and not (ids or names) else None
+        return cls(request, ids, names, photos, {photo.sha256: photo.embedding for photo in read}, skips_at, notes)
+
+    def fitted(self, config: CurationConfig) -> CurationConfig:
+        """``config`` with the photos of a build that skips other people, if this request has them."""
+        begins = {"photos": tuple(sorted(self.faces)), "max_photo_distance": self.skips_at}
+        people = config.people.model_copy(update=begins if self.skips_at else {})
+        if not people.photos or not self.faces.keys() >= set(people.photos):
+            return config
+        people._faces = tuple(tuple(self.faces[photo].tolist()) for photo in people.photos)
+        return config.model_copy(update={"people": people})
+
+    def refuse_without_photos(self, config: CurationConfig) -> None:
+        """Raise :class:`UserError` if curating with the fitted ``config`` needs photos that were not given."""
+        if config.people.photos and not config.people._faces:
+            photos = counted(len(config.people.photos), "photo")
+            raise UserError(
+                f"{self.request.out} was begun with {photos}, of which it keeps nothing, and skips other people; to go on, "
+                f"give the same to --person again; for somebody else, {start_again(self.request)}"
+            )
+
+    def in_words(self, config: CurationConfig) -> str:
+        """For the plan."""
+        skipped = "; faces that are far from the photos are skipped" if config.people.photos else ""
+        return ", ".join(map(str, self.request.person)) + skipped
+
+
+def stray_note(photo: Path, folder: Path) -> str:
+    """What the user is told of a ``photo`` that does not count."""
+    return f"note: {photo} seems to show somebody else than the other photos in {folder}, and does not count"
+
+
+def _check_everybody(request: Request, config: CurationConfig) -> None:
+    if len(request.person) > 1:
+        raise UserError(f"--person {EVERYBODY} takes everybody; give it alone")
+    if config.people.photos:
+        raise UserError(f"{request.out} was begun with photos, and has skipped other people; {start_again(request)}")
+
+
+def _sorted(request: Request, manifest: Path, reused: Path | None) -> tuple[list[str], list[str], list[Path]]:
+    """The ids, names and paths among ``request.person``. A name comes first: footage often lies in folders by name."""
+    listed = pq.read_table(manifest, columns=["dataset", "person_id"]).drop_null()
+    listed = listed.group_by(listed.column_names).aggregate([])
+    known_names = {f"{row['dataset']}/{row['person_id']}": row["person_id"] for row in listed.to_pylist()}
+    known_ids = set(_known_ids(request.dataset, reused))
+    ids, names, paths = [], [], []
+    for who in dict.fromkeys(request.person):
+        path = Path(os.path.expanduser(who))  # noqa: PTH111 - leaves an unknown ~name as it is
+        meant = [who] if who in known_names else sorted(full for full, name in known_names.items() if name == who)
+        if len(meant) > 1:
+            raise UserError(
+                f"--person {who}: several datasets have this name; give one of {', '.join(map(str, meant))}"
+            )
+        if meant:
+            names.append(str(meant[0]))
+        elif isinstance(who, str) and who.lower() in known_ids:
+            ids.append(who.lower())
+        elif who and os.path.exists(path):  # noqa: PTH110 - raises nothing on a closed folder
+            paths.append(path)
+        else:
+            raise _unknown(request, str(who), [*known_names.values(), *known_ids], bool(known_ids))
+    return ids, names, paths
+
+
+def _known_ids(dataset: Path, reused: Path | None) -> Iterator[str]:
+    for root in filter(None, (dataset, reused)):
+        yield from read_people(root, ["person"])["person"].unique().to_pylist()
+
+
+def _unknown(request: Request, who: str, known: Sequence[str], has_people: bool) -> UserError:
+    if "://" in who:
+        return UserError(f"--person {who}: photos must be on this machine; download it first")
+    by_lower = {each.lower(): each for each in known}
+    remedy = "give a photo, or a folder of photos"
+    if nearest := difflib.get_close_matches(who.lower(), by_lower, n=1):
+        remedy = f"the nearest is {by_lower[nearest[0]]}"
+    elif has_people:
+        remedy += f", or list the people: faceloom people {shlex.quote(str(request.dataset))}"
+    return UserError(f"--person {who}: there is no such file, name in the list of clips, or person's id; {remedy}")
+
+
+def _of_one_person(folder: Path, photos: Sequence[Photo], apart: float) -> list[Photo]:
+    """Those ``photos`` that are at most so far ``apart`` from the most typical. Raises :class:`UserError` unless most are."""
+    faces = np.array([photo.embedding for photo in photos])
+    typical = faces[np.argmin([np.linalg.norm(faces - face, axis=1).sum() for face in faces])]
+    own = [photo for photo in photos if np.linalg.norm(photo.embedding - typical) <= apart]
+    if 2 * len(own) <= len(photos):
+        other = next(photo for photo in photos if photo not in own)
+        raise UserError(
+            f"--person {folder}: the photos seem to show several people, such as {own[0].path.name} and "
+            f"{other.path.name}; give each person a folder and a --person of their own"
+        )
+    return own
