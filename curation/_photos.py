@@ -9,12 +9,14 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from faceloom.curation._analyse.embeddings import turns_deg
 from faceloom.curation._networks.dlib_resnet import DLIB_FILE
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, CensusConfig, FaceFinder
 from faceloom.curation._vision.recognition import Embedder
 from faceloom.curation.footage.given_files import Picture, read_image
 from faceloom.errors import UserError
+from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face
 from faceloom.weights.models import model_path, to_fetch
 from faceloom.weights.node_models import bring_to_node
@@ -48,6 +50,8 @@ class Photo:
     path: Path
     sha256: str
     embedding: np.ndarray
+    turn_deg: float = 0.0
+    """How far the face is turned from the camera."""
 
 
 def photo_files(given: Path) -> list[Path]:
@@ -77,17 +81,19 @@ def read_photos(paths: Sequence[Path], model: str) -> tuple[list[Photo], float]:
     """
     bring_to_node(_weights(model))
     embedder, task_file = Embedder(model), model_path("face_landmarker", _OPTION)
-    photos, faults = [], []
+    canonical, photos, faults = read_geometry(task_file), [], []
     with ExitStack() as stack:
         finders = [
             stack.enter_context(closing(FaceFinder(task_file, CensusConfig(tiles=each)))) for each in (0, _TILES)
         ]
         for path in paths:
             try:
-                embedding = embedder.embed(*_only_face(path, *finders))
+                picture, face = _only_face(path, *finders)
+                embedding = embedder.embed(picture, face)
                 if not np.isfinite(embedding).all():
                     raise UserError(f"{path}: too little of the face is in the picture; give another photo")
-                photos.append(Photo(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding))
+                (turn_deg,) = turns_deg(face.points[None], (picture.shape[1], picture.shape[0]), canonical).tolist()
+                photos.append(Photo(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))
             except UserError as error:
                 faults.append(f"{_OPTION}: {error}")
     if faults:

@@ -65,13 +65,18 @@ def good_views(census: Census, canonical: CanonicalFace, most: int = FRAMES) -> 
     """The best view of the main face in each of at ``most`` equal parts of the census frames that show it."""
     seen = [(float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face]
     points = np.array([face.points for _, face in seen])
-    pose = metric_landmarks(points, *census.size, canonical, only=[0]).pose.astype(np.float64)
-    ahead, place = pose[:, :3, 2], pose[:, :3, 3]
-    cosines = -(ahead * place).sum(axis=1) / np.linalg.norm(ahead, axis=1) / np.linalg.norm(place, axis=1)
-    measured = face_height_px(points, *census.size).tolist(), np.degrees(np.arccos(cosines.clip(-1, 1))).tolist()
+    measured = face_height_px(points, *census.size).tolist(), turns_deg(points, census.size, canonical).tolist()
     views = [View(time_s, face, height, turn) for (time_s, face), height, turn in zip(seen, *measured, strict=True)]
     parts = np.array_split(np.arange(len(views)), min(most, len(views)))
     return [max((views[at] for at in part), key=lambda view: view.worth) for part in parts]
+
+
+def turns_deg(points: np.ndarray, size: tuple[int, int], canonical: CanonicalFace) -> np.ndarray:
+    """How far the faces with ``points[N, 478, 3]`` in a picture of ``size`` are turned from the camera: ``[N]``."""
+    pose = metric_landmarks(points, *size, canonical, only=[0]).pose.astype(np.float64)
+    ahead, place = pose[:, :3, 2], pose[:, :3, 3]
+    cosines = -(ahead * place).sum(axis=1) / np.linalg.norm(ahead, axis=1) / np.linalg.norm(place, axis=1)
+    return np.asarray(np.degrees(np.arccos(cosines.clip(-1, 1))))
 
 
 def embed_lanes(

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.building._person.shares import Shares, shares_of
-from faceloom.building._person.wanted import EVERYBODY, Wanted, start_again, stray_note
+from faceloom.building._person.wanted import EVERYBODY, Wanted, start_again, unused_note
 from faceloom.building._request import Request
 from faceloom.curation._photos import Photo
 from faceloom.curation._time.words import clock
@@ -144,7 +144,7 @@ class _Search:
             strays = [
                 photo for photo, taken in clear if taken and all(matcher.differ(usual, each.person) for each in taken)
             ]
-            self.notes.extend(stray_note(photo.path, given) for photo in strays)
+            self.notes.extend(unused_note(photo, given) for photo in strays)
             photos = [photo for photo in photos if photo not in strays]
         return matcher.match(np.array([photo.embedding for photo in photos]))
 

@@ -23,6 +23,8 @@ from faceloom.storage.location import is_remote
 EVERYBODY = "all"
 _GENEROUS = 1.1
 """A face is skipped at this multiple of the distance at which two photos show two people."""
+_MOST_TURN_DEG = 40
+"""A face in profile is as far from the same face from the front as from somebody else's."""
 
 
 def with_export(request: Request) -> Request:
@@ -82,9 +84,8 @@ class Wanted:
         read, apart = read_photos([file for some in files.values() for file in some], config.people.model)
         by_path = {photo.path: photo for photo in read}
         photos = {path: _of_one_person(path, [by_path[file] for file in some], apart) for path, some in files.items()}
-        notes = [
-            stray_note(file, path) for path, some in files.items() for file in some if by_path[file] not in photos[path]
-        ]
+        unused = [(by_path[file], path) for path in files for file in files[path] if by_path[file] not in photos[path]]
+        notes = [unused_note(*each) for each in unused]
         limit = config.people.max_photo_distance
         if "max_photo_distance" not in config.people.model_fields_set:
             limit = round(_GENEROUS * apart, 2)
@@ -115,9 +116,11 @@ class Wanted:
         return ", ".join(map(str, self.request.person)) + skipped
 
 
-def stray_note(photo: Path, folder: Path) -> str:
+def unused_note(photo: Photo, folder: Path) -> str:
     """What the user is told of a ``photo`` that does not count."""
-    return f"note: {photo} seems to show somebody else than the other photos in {folder}, and does not count"
+    if photo.turn_deg > _MOST_TURN_DEG:
+        return f"note: {photo.path} shows the face from the side, and does not count"
+    return f"note: {photo.path} seems to show somebody else than the other photos in {folder}, and does not count"
 
 
 def _check_everybody(request: Request, config: CurationConfig) -> None:
@@ -170,7 +173,12 @@ def _unknown(request: Request, who: str, known: Sequence[str], has_people: bool)
 
 
 def _of_one_person(folder: Path, photos: Sequence[Photo], apart: float) -> list[Photo]:
-    """Those ``photos`` that are at most so far ``apart`` from the most typical. Raises :class:`UserError` unless most are."""
+    """Those ``photos`` from the front that are within ``apart`` of the most typical.
+
+    Raises :class:`UserError` unless most are.
+    """
+    if not (photos := [photo for photo in photos if photo.turn_deg <= _MOST_TURN_DEG]):
+        raise UserError(f"--person {folder}: the face is turned too far to be recognised; give a photo from the front")
     faces = np.array([photo.embedding for photo in photos])
     typical = faces[np.argmin([np.linalg.norm(faces - face, axis=1).sum() for face in faces])]
     own = [photo for photo in photos if np.linalg.norm(photo.embedding - typical) <= apart]

@@ -1,0 +1,113 @@
+"""Whom ``--person`` chooses in a finished dataset, and what it says."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from faceloom.building._person.choosing import choose_people
+from faceloom.building._person.wanted import Wanted
+from faceloom.building._request import Request
+from faceloom.curation._photos import Photo
+from faceloom.curation.config import recorded_config
+from faceloom.errors import UserError
+from faceloom.shards._format.people import read_people
+from faceloom.shards._people.run import find_people
+from faceloom.shards.dataset import DatasetRecord
+from tests.shards.embedded import Seen, embedded_dataset, face, video
+
+ANNA = video("anna.mp4", Seen(face("anna", 0)), Seen(face("anna", 1), 6), person_id="anna")
+AGAIN = video("again.mp4", Seen(face("anna", 2)), person_id="anna")
+BOB = video("bob.mp4", Seen(face("bob")))
+
+
+def away(distance, axis, sign=1):
+    """A face at this distance from Carl's."""
+    return face("carl") + sign * distance * np.eye(128)[axis]
+
+
+def built(out, *videos, **settings):
+    find_people(embedded_dataset(out / "dataset", *videos, **settings))
+    return out
+
+
+def choose(out, *, photos=(), **named):
+    """The lines of the choice. ``photos`` are embeddings of one person."""
+    who = [*named.get("ids", ()), *named.get("names", ()), *["photos"] * bool(photos), *named.pop("who", ())]
+    request = Request(Path("footage"), out, person=who)
+    folder = {Path("photos"): [Photo(Path(f"{at}.jpg"), str(at), each) for at, each in enumerate(photos)]}
+    config = recorded_config(DatasetRecord.load(request.dataset).config)
+    return "\n".join(choose_people(request, Wanted(request, photos=folder if photos else {}, **named), config).lines())
+
+
+def chosen(out):
+    return sorted({row["source_key"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]})
+
+
+def id_of(out, source, lane=0):
+    rows = read_people(out / "dataset").to_pylist()
+    return next(row["person"] for row in rows if (row["source_key"], row["lane"]) == (source, lane))
+
+
+def test_a_choice_stays_until_another_is_made(tmp_path):
+    out = built(tmp_path, ANNA, BOB)
+    assert choose(out) == ""
+    told = choose(out, photos=[face("anna", 9)])
+    assert chosen(out) == ["anna.mp4"]
+    assert f"kept: {id_of(out, 'anna.mp4')}" in told
+    assert "12.0 s in 2 samples\n      exports and training leave out 6.0 s in 1 sample of other people" in told
+    assert choose(out) == told
+    with pytest.raises(UserError, match="nobody in the footage looks like this"):
+        choose(out, photos=[face("carl")])
+    assert chosen(out) == ["anna.mp4"]
+    choose(out, ids=[id_of(out, "bob.mp4")])
+    assert chosen(out) == ["bob.mp4"]
+    choose(out, who=["all"])
+    assert chosen(built(out, ANNA, BOB, video("new.mp4", Seen(face("new"))))) == ["anna.mp4", "bob.mp4", "new.mp4"]
+
+
+def test_new_footage_follows_the_choice_even_if_nobody_was_left_out_so_far(tmp_path):
+    assert "(set/anna), 6.0 s" in choose(built(tmp_path, AGAIN), names=["set/anna"])
+    built(tmp_path, AGAIN, ANNA)
+    assert chosen(built(tmp_path, AGAIN, ANNA, BOB)) == ["again.mp4", "anna.mp4"]
+
+
+def test_all_groups_of_a_person_are_taken_but_nobody_who_was_seen_with_them(tmp_path):
+    together = video("both.mp4", Seen(away(0.33, 0)), Seen(away(0.42, 1), lane=1))
+    out = built(tmp_path, together, video("split.mp4", Seen(away(0.4, 0, -1))), video("like.mp4", Seen(away(0.52, 2))))
+    told = choose(out, photos=[face("carl")])
+    people = read_people(out / "dataset").to_pylist()
+    assert {row["person"] for row in people if row["chosen"]} == {id_of(out, "both.mp4"), id_of(out, "split.mp4")}
+    assert f"if it is the same person, add --person {id_of(out, 'like.mp4')}" in told
+
+
+@pytest.mark.parametrize(
+    ("distances", "message"), [((0.41, 0.43), "it may be any of these people"), ((0.5, 0.7), "nobody matches clearly")]
+)
+def test_the_user_settles_a_doubt(tmp_path, distances, message):
+    out = built(tmp_path, video("a.mp4", *(Seen(away(each, at), lane=at) for at, each in enumerate(distances))))
+    with pytest.raises(UserError, match=rf"(?s){message}.*a.mp4 at 0:03.*add --person {id_of(out, 'a.mp4')}"):
+        choose(out, photos=[face("carl")])
+    lane = int(distances[1] < 0.5)
+    choose(out, photos=[face("carl")], ids=[id_of(out, "a.mp4", lane)])
+    assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [lane]
+
+
+def test_a_photo_of_somebody_who_looks_alike_is_named(tmp_path):
+    out = built(tmp_path, video("a.mp4", Seen(face("carl")), Seen(away(0.55, 0), lane=1)))
+    told = choose(out, photos=[away(0.2, 1), away(0.55, 0), away(0.2, 2)])
+    assert "note: 1.jpg seems to show somebody else" in told
+    assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [0]
+
+
+def test_a_build_that_skips_others_exports_nobody_by_default_and_serves_nobody_else(tmp_path):
+    skipped = video("bob.mp4", replace(Seen(face("bob")), rule="other_person"))
+    out = built(tmp_path, ANNA, skipped, photos=["begun"], max_photo_distance=0.6)
+    with pytest.raises(UserError, match="nobody is chosen"):
+        choose(out)
+    for asked in ({"photos": [face("bob", 1)]}, {"ids": [id_of(out, "bob.mp4")]}):
+        with pytest.raises(UserError, match=r"photos of somebody else.* new folder, with --reuse"):
+            choose(out, **asked)
+    assert chosen(out) == []
+    assert "6.0 s of other people's faces were skipped" in choose(out, photos=[face("anna", 9)])
