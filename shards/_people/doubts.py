@@ -5,6 +5,7 @@ from numpy.typing import NDArray
 
 from faceloom.shards._people.groups import Groups
 from faceloom.shards._people.index import Ints
+from faceloom.shards._people.lanes import Lanes
 
 _WELL_WITHIN, _REACH, _CLEARLY = 0.95, 1.12, 0.1
 """Shares of the limit: for a sure lane, for somebody whom a lane may show, and between a near and a clearly nearer person."""
@@ -14,11 +15,9 @@ _RIVALS = 8
 _CHUNK = 8192
 
 
-def doubts(
-    embeddings: NDArray[np.floating], good: NDArray[np.bool_], groups: Groups, limit: float
-) -> tuple[NDArray[np.bool_], Ints]:
-    """Which of N lanes are sure, and the pairs of a lane and a group that it may show: ``[P, 2]``, by lane, nearest first."""
-    own, apart = groups.of_lanes(), groups.apart()
+def doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: float) -> tuple[NDArray[np.bool_], Ints]:
+    """Which of N lanes are sure, and the pairs of a lane and a group that it may show: ``[P, 2]``, by lane."""
+    embeddings, own, apart = found.embeddings, groups.of_lanes(), groups.apart()
     people, number = np.unique(own, return_inverse=True)
     # A lane may be within reach of somebody whom its group as a whole is not.
     rivals = groups.nearest(people, people, _RIVALS, (_REACH + _CLEARLY) * limit)[0]
@@ -42,8 +41,22 @@ def doubts(
         unlikely = apart[mine, other] | groups.exclude(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
         as_near = np.where(sizes[at] > 1, np.minimum(from_own[at] + _CLEARLY * limit, limit), limit)
         may_be = (distance <= np.where(unlikely, as_near, _REACH * limit)) & (firm[other] | ~good[lane])
-        order = np.lexsort((distance, lane))
-        pairs.append(np.column_stack([lane, other])[order[may_be[order]]])
-    found = np.concatenate(pairs)
-    sure[found[:, 0]] = False
-    return sure, found
+        pairs.append(np.column_stack([lane, other])[may_be])
+    if len(found.mixed):
+        pairs.append(_strangers(found, groups, people, limit))
+    doubtful = np.unique(np.concatenate(pairs), axis=0)
+    doubtful = doubtful[own[doubtful[:, 0]] != doubtful[:, 1]]
+    sure[doubtful[:, 0]] = sure[found.mixed] = False
+    return sure, doubtful
+
+
+def _strangers(found: Lanes, groups: Groups, people: Ints, limit: float) -> Ints:
+    """The pairs of a lane that seems to show somebody else in some frames, and a group who that may be."""
+    count = len(people) + len(found.mixed)
+    both = Groups(
+        np.concatenate([groups.means[people], found.strangers]), np.zeros((0, 2), np.int64), np.full(count, -1)
+    )
+    both.spreads[: len(people)], both.sizes[: len(people)] = groups.spreads[people], groups.sizes[people]
+    near = both.nearest(np.arange(len(people), count), np.arange(len(people)), _RIVALS, _REACH * limit)[0]
+    at, column = np.nonzero(near >= 0)
+    return np.column_stack([found.mixed[at], people[near[at, column]]])

@@ -40,10 +40,15 @@ Row = dict[str, Any]
 
 @dataclass(frozen=True)
 class Lanes:
-    """The ``rows`` (:data:`LANES`) of N lanes in the order of ``lane_id``, and their ``embeddings``: float16 ``[N, D]``."""
+    """The ``rows`` (:data:`LANES`) of N lanes in the order of ``lane_id``, and their ``embeddings``: float16 ``[N, D]``.
+
+    The lanes ``mixed`` seem to show somebody else in some frames, whose embeddings are ``strangers``: ``[M, D]``.
+    """
 
     rows: pa.Table
     embeddings: NDArray[np.float16]
+    mixed: NDArray[np.int64]
+    strangers: NDArray[np.float16]
 
 
 def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
@@ -56,6 +61,7 @@ def read_lanes(root: Path) -> Lanes:
     """All lanes of the complete dataset ``root`` that have an embedding. Raises :class:`UserError` if it is damaged."""
     blocks = DatasetRecord.load_complete(root).manifest.blocks
     tables, vectors, networks = [LANES.empty_table()], [], set()
+    strangers: dict[str, list[float]] = {}
     for part in analysed_parts(root):
         if part >= blocks or EMBEDDINGS_TABLE not in (record := read_record(root, part)).tables:
             continue
@@ -73,9 +79,13 @@ def read_lanes(root: Path) -> Lanes:
             usable = np.isfinite(values).all(axis=1)
             tables.append(pa.Table.from_pylist(list(rows.values()), LANES).filter(usable))
             vectors.append(values[usable].astype(np.float16))
+            strangers |= {row["lane_id"]: row["stranger"] for row in rows.values() if row["stranger"]}
     lanes = pa.concat_tables(tables)
     order = pc.sort_indices(lanes["lane_id"]).to_numpy()
-    return Lanes(lanes.take(order), np.concatenate(vectors or [np.zeros((0, 0), np.float16)])[order])
+    lanes, embeddings = lanes.take(order), np.concatenate(vectors or [np.zeros((0, 0), np.float16)])[order]
+    mixed = np.flatnonzero(pc.is_in(lanes["lane_id"], pa.array(strangers.keys(), pa.string())))
+    others = np.array([strangers[name] for name in lanes["lane_id"].take(mixed).to_pylist()], np.float16)
+    return Lanes(lanes, embeddings, mixed, others)
 
 
 def _fragment(root: Path, part: int) -> pa.Table:

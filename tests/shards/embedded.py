@@ -32,6 +32,7 @@ class Seen:
     frames: int = 5
     face_height_px: float = 200.0
     turn_deg: float = 10.0
+    stranger: object = None
 
     @property
     def face(self):

@@ -238,3 +238,9 @@ def test_the_command_says_how_to_get_people(tmp_path, run):
     assert not (tmp_path / PEOPLE_NAME).exists()
     embedded_dataset(tmp_path / "empty", video("empty", Seen(None)))
     assert run("people", tmp_path / "empty")[:2] == (0, "0 people, 0 with samples\n")
+
+
+def test_a_lane_with_a_missed_cut_may_be_its_other_person(tmp_path):
+    rows = found(tmp_path, video("mixed", Seen(at(0), stranger=list(at(1.1)))), *singles("v", 0.1, 1))
+    assert people(rows) == [["mixed 0 0", "v0 0 0"], ["v1 0 0"]]
+    assert (rows["mixed 0 0"]["sure"], rows["mixed 0 0"]["may_be"]) == (False, [rows["v1 0 0"]["person"]])
