@@ -17,8 +17,8 @@ from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
-from faceloom.curation.exports._copies import find_changes
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
+from faceloom.curation.exports._left_out import find_changes
 from faceloom.curation.exports._references.choosing import Chooser
 from faceloom.curation.exports._references.losing import parts_to_cut_again
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices, with_voices
@@ -115,8 +115,8 @@ class ExportPlan:
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
-    _copies: Mapping[str, str] = field(default_factory=dict)
-    """The worse copies that are left out, each with the reason."""
+    _left_out: Mapping[str, str] = field(default_factory=dict)
+    """The samples that the dataset leaves out, each with the reason."""
 
     @property
     def target(self) -> Target:
@@ -147,7 +147,7 @@ class ExportPlan:
                     alone = not self.record.other_voices
                     reasons |= shared_audio(self.dataset, part) if alone else {}
                     clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
-                yield part, [replace(clip, unfit=clip.unfit or self._copies.get(clip.clip_id)) for clip in clips]
+                yield part, [replace(clip, unfit=clip.unfit or self._left_out.get(clip.clip_id)) for clip in clips]
 
 
 def prepare(
@@ -209,8 +209,8 @@ def prepare(
         chosen = choice.parts
     elif where is not None:
         chosen = _chosen(dataset, base, where, out, done)
-    copies = find_changes(dataset, out, done, chosen)
-    if copies:
+    changes = find_changes(dataset, out, done, chosen)
+    if changes:
         record = record.model_copy(update={"complete": False})
     if record.references and (again := parts_to_cut_again(dataset, out, base.manifest.blocks, chosen)):
         record, done = _reopened(out, record, again), done - again
@@ -232,7 +232,7 @@ def prepare(
     total, notes = sum(samples.values()), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
-    return replace(plan, _copies=copies.reasons)
+    return replace(plan, _left_out=changes.reasons)
 
 
 def _reopened(out: Path, record: ExportRecord, parts: Collection[int]) -> ExportRecord:

@@ -56,6 +56,7 @@ class Request:
     voice_references: bool = False
     limit: int | None = None
     reuse: Path | None = None
+    person: Sequence[str | Path] = ()
 
     @property
     def recipe(self) -> Recipe:
@@ -72,6 +73,11 @@ class Request:
     @property
     def audit(self) -> Path:
         return self.out / "audit.html"
+
+    @property
+    def people_sheet(self) -> Path:
+        """Shows the people among whom a photo could not decide."""
+        return self.out / "people.png"
 
     @property
     def export(self) -> Path:

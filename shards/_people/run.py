@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.people import SCHEMA, read_people, write_people
+from faceloom.shards._format.people import SCHEMA, has_choice, read_people, write_people
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._people.doubts import doubts
 from faceloom.shards._people.evidence import evidence, names_of
@@ -43,7 +43,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
         lanes = read_lanes(root)
-        rows, found = lanes.rows, _grouped(lanes, limit_of(record.config))
+        rows, found = lanes.rows, grouped(lanes, limit_of(record.config))
         del lanes
         before = read_people(root)
         earlier = before.select(["lane_id", "person"])
@@ -58,15 +58,15 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
 def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     """The table that follows ``before`` for these committed ``parts`` of a dataset, complete or not. Nothing is written."""
     lanes = read_lanes(root, parts)
-    found = _grouped(lanes, limit_of(DatasetRecord.load(root).config))
+    found = grouped(lanes, limit_of(DatasetRecord.load(root).config))
     return _table(lanes.rows, *found, before.select(["lane_id", "person"]), before)
 
 
-def _grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:
+def grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:
     """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show."""
     good, links = evidence(lanes, limit)
     groups = sort_into_people(lanes.embeddings, good, links, limit)
-    sure, may_be = doubts(lanes.embeddings, good, groups, limit)
+    sure, may_be = doubts(lanes, good, groups, limit)
     people, person = np.unique(groups.of_lanes(), return_inverse=True)
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
     return person, pa.array(sure), pa.ListArray.from_arrays(starts, np.searchsorted(people, may_be[:, 1]))
@@ -93,9 +93,9 @@ def _table(
     }
     columns["person_name"] = _commonest(columns["person"], columns["person_name"])
     # Where somebody was chosen, a new face is not. Elsewhere everybody is.
-    everybody = pc.all(before["chosen"], min_count=0)
+    everybody = not has_choice(before)
     columns["chosen"] = _commonest(columns["person"], columns["chosen"]).fill_null(everybody)
-    return pa.table(columns, SCHEMA)
+    return pa.table(columns, SCHEMA).replace_schema_metadata(before.schema.metadata)
 
 
 def _whole(column: pa.Array | pa.ChunkedArray) -> pa.Array:
