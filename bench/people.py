@@ -1,7 +1,7 @@
 """How well and how fast faces are sorted into people.
 
     python -m bench.people --footage BUILD_OR_VIDEOS --work DIR [--labels CSV]
-    python -m bench.people --photos london/neutral_front london/smiling_front --photos lfw --work DIR
+    python -m bench.people --photos london/neutral_front london/smiling_front --work DIR
     python -m bench.people --scale 100000 1000000
 
 Precision is the share of pairs in one group that show one person. Recall is the share of pairs that show one person and are
@@ -40,7 +40,7 @@ from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards._people.grouping import Links, sort_into_people
 from faceloom.shards._people.lanes import Lanes, read_lanes
-from faceloom.shards._people.run import LIMITS, find_people, grouped, limit_of
+from faceloom.shards._people.run import LIMITS, _grouped, find_people, limit_of
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 
 _SHARES = np.array([0.4, 0.425, 0.45, 0.475, 0.5, 0.525, 0.55]) / 0.45
@@ -73,12 +73,12 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     """Print the scores of a build, or prepare its labelling."""
     dataset = next((each for each in (given, given / "dataset") if (each / RECORD_NAME).exists()), None)
     if dataset is None:
-        subprocess.run([sys.executable, "-m", "faceloom", "build", given, "--out", work / "build"], check=True)  # noqa: S603
+        subprocess.run([sys.executable, "-m", "faceloom", "build", given, "--out", work / "build"], check=True)
         dataset = work / "build" / "dataset"
     lanes, default = read_lanes(dataset), limit_of(DatasetRecord.load(dataset).config)
     if not labels.exists():
-        _sheets(dataset, lanes, grouped(lanes, default)[0], work, labels)
-        print(f"look at {work}/sheet-*.jpg, fill in {labels}, and run this again")
+        _sheets(dataset, lanes, _grouped(lanes, default)[0], work, labels)
+        print(f"look at {work}/sheet-*.png, fill in {labels}, and run this again")
         return
     with labels.open(encoding="utf-8-sig", newline="") as file:
         known = {row["lane_id"]: row["label"].strip() for row in csv.DictReader(file)}
@@ -86,7 +86,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
     for share in _SHARES:
-        person, sure, may_be = grouped(lanes, share * default)
+        person, sure, may_be = _grouped(lanes, share * default)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
         print(
             f"{share * default:.3f}{'*' * bool(share == 1)}", *(_cell(truth[at], person[at]) for at in sets), sep=" | "
@@ -125,7 +125,7 @@ def _sheets(dataset: Path, lanes: Lanes, person: np.ndarray, work: Path, labels:
             for colour, width in (((0, 0, 0), 4), ((255, 255, 0), 1)):
                 cv2.putText(tiles[at], f"{at} g{rows[at]['group']}", (2, 14), 0, 0.5, colour, width)
     for number, sheet in enumerate(tiles.reshape(-1, _ROWS, _COLUMNS, _TILE_PX, _TILE_PX, 3)):
-        cv2.imwrite(str(work / f"sheet-{number}.jpg"), np.vstack([np.hstack(row) for row in sheet])[..., ::-1])
+        cv2.imwrite(str(work / f"sheet-{number}.png"), np.vstack([np.hstack(row) for row in sheet])[..., ::-1])
     with labels.open("x", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(["tile", "lane_id", "group", "label"])

@@ -9,10 +9,10 @@ from faceloom.shards._people.grouping import Links
 from faceloom.shards._people.index import Ints
 from faceloom.shards._people.lanes import Lanes
 
-_LEAST_FRAMES, _LEAST_PX, _MOST_TURN_DEG = 2, 48, 50
+_LEAST_FRAMES, _LEAST_PX, _MOST_TURN_DEG = 2, 48, 45
 _AT_ONCE_S = 1.0
 """A lane reaches a little beyond its face. So the two lanes of somebody who has moved may overlap for less than this."""
-_DOUBLE = 0.7
+_DOUBLE = 0.6
 """Faces that are seen at once and within this share of the limit are more likely a person and their picture on a screen."""
 _CHUNK = 65_536
 
@@ -23,12 +23,16 @@ def evidence(lanes: Lanes, limit: float) -> tuple[NDArray[np.bool_], Links]:
     frames, height, turn, aside = (rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside"))
     good = (frames >= _LEAST_FRAMES) & (height >= _LEAST_PX) & (np.abs(turn) <= _MOST_TURN_DEG) & ~aside
     apart = seen_at_once(rows)
-    apart = apart[~aside[apart].any(axis=1)]
-    # A double stays another person. But as a good lane, it would draw half of the person's lanes to its side.
+    double = np.zeros(len(apart), bool)
     for start in range(0, len(apart), _CHUNK):
-        a, b = apart[start : start + _CHUNK].T
-        distance = np.linalg.norm(lanes.embeddings[a].astype(np.float32) - lanes.embeddings[b], axis=1)
-        good[np.where(height[a] < height[b], a, b)[distance <= _DOUBLE * limit]] = False
+        a, b = lanes.embeddings[apart[start : start + _CHUNK].T].astype(np.float32)
+        double[start : start + _CHUNK] = np.linalg.norm(a - b, axis=1) <= _DOUBLE * limit
+    # Somebody who sits still may be taken for a poster, so the faces must agree, too.
+    pictured = double & aside[apart].any(axis=1)
+    # Any other double stays another person. But as a good lane, it would draw half of the person's lanes to its side.
+    a, b = apart[double & ~pictured].T
+    good[np.where(height[a] < height[b], a, b)] = False
+    apart = apart[~pictured]
     names = codes(names_of(rows))
     named = np.flatnonzero(names >= 0)
     first = named[np.unique(names[named], return_index=True)[1]]

@@ -37,7 +37,7 @@ class Groups:
         """The group of each lane."""
         while ((further := self._parents[self._parents]) != self._parents).any():
             self._parents = further
-        return further
+        return np.asarray(further)
 
     def remaining(self, groups: Ints) -> Ints:
         """Those of ``groups`` that have not gone into another."""
@@ -73,7 +73,7 @@ class Groups:
         self.spreads[into] = weights @ (self.spreads[groups] + np.einsum("ij,ij->i", before, before))
         self.means[into], self.sizes[into], self._parents[groups] = means, sizes, into[labels]
         np.bitwise_or.at(self._marks, into[labels], self._marks[groups])
-        return into[labels]
+        return np.asarray(into[labels])
 
     def nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats]:
         """For each of ``queries``, the ``count`` nearest other ``targets`` within ``reach``, and their distances.

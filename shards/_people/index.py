@@ -47,7 +47,7 @@ def _centres(points: Floats, rows: Ints, random: np.random.Generator) -> Floats:
         members = (_nearest(sample, centres) == np.arange(count)[:, None]).astype(np.float32)
         sizes = members.sum(axis=1, keepdims=True)
         centres = np.where(sizes > 0, members @ sample / sizes.clip(1), centres)
-    return centres
+    return np.asarray(centres, np.float32)
 
 
 def _nearest(points: Floats, centres: Floats) -> NDArray[np.uint8]:

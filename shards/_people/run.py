@@ -42,7 +42,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
         lanes = read_lanes(root)
-        rows, found = lanes.rows, grouped(lanes, limit_of(record.config))
+        rows, found = lanes.rows, _grouped(lanes, limit_of(record.config))
         del lanes
         before = read_people(root)
         earlier = before.select(["lane_id", "person"])
@@ -53,7 +53,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     return people
 
 
-def grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:
+def _grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:
     """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show."""
     good, links = evidence(lanes, limit)
     groups = sort_into_people(lanes.embeddings, good, links, limit)

@@ -84,7 +84,7 @@ def test_one_wide_shot_keeps_the_close_shots_of_lookalikes_apart(tmp_path):
 
 @pytest.mark.parametrize("rule", ["poster", "mirror"])
 def test_a_poster_or_mirror_image_belongs_to_its_person(tmp_path, rule):
-    rows = found(tmp_path, video("room", Seen(at(0)), Seen(at(0.4), lane=1, rule=rule)))
+    rows = found(tmp_path, video("room", Seen(at(0)), Seen(at(0.25), lane=1, rule=rule)))
     assert len(people(rows)) == 1
     assert (rows["room 0 0"]["sure"], rows["room 0 1"]["sure"]) == (True, False)
 
@@ -107,8 +107,9 @@ def test_poor_faces_join_a_person_but_do_not_bridge_two(tmp_path, poor):
     assert not rows["v1 0 0"]["sure"]
 
 
-def test_people_just_beyond_the_limit_may_be_each_other(tmp_path):
-    rows = found(tmp_path, *singles("a", 0, 0.01), *singles("b", 0.48, 0.49), *singles("c", 1.2))
+@pytest.mark.parametrize("apart", [0.46, 0.48])
+def test_people_near_the_limit_may_be_each_other(tmp_path, apart):
+    rows = found(tmp_path, *singles("a", 0, 0.01), *singles("b", apart, apart + 0.01), *singles("c", 1.2))
     assert [rows[name]["may_be"] for name in ("a0 0 0", "b0 0 0")] == [
         [rows[name]["person"]] for name in ("b0 0 0", "a0 0 0")
     ]
@@ -152,7 +153,7 @@ def test_ids_stay_when_people_grow_merge_and_split(tmp_path):
     a, _, b = ids(found(tmp_path, *videos))
     videos += singles("more", *[0.005] * 9)
     assert ids(found(tmp_path, *videos)) == [a, a, b]
-    videos += singles("between", *[0.24] * 6)
+    videos += singles("between", *[0.24] * 8)
     assert ids(found(tmp_path, *videos)) == [a, a, a]
     videos.append(video("wide", Seen(at(0.1)), Seen(at(0.5), lane=1)))
     first, second, third = ids(found(tmp_path, *videos))
@@ -244,3 +245,7 @@ def test_a_lane_with_a_missed_cut_may_be_its_other_person(tmp_path):
     rows = found(tmp_path, video("mixed", Seen(at(0), stranger=list(at(1.1)))), *singles("v", 0.1, 1))
     assert people(rows) == [["mixed 0 0", "v0 0 0"], ["v1 0 0"]]
     assert (rows["mixed 0 0"]["sure"], rows["mixed 0 0"]["may_be"]) == (False, [rows["v1 0 0"]["person"]])
+
+
+def test_a_lookalike_who_is_taken_for_a_poster_stays_another_person(tmp_path):
+    assert len(people(found(tmp_path, video("room", Seen(at(0)), Seen(at(0.4), lane=1, rule="poster"))))) == 2
