@@ -13,6 +13,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face
 
 FRAMES = 7
+"""More frames, or choosing the sharpest, gain little."""
 _FULL_PX = 100.0  # the network sees no more of a larger face
 
 
@@ -80,7 +81,8 @@ def embed_lanes(
 
     ``zero_s`` is the time of the source's first frame.
     """
-    views, found, size = [view for lane in lanes for view in lane.views], {}, (0, 0)
+    views, size = [view for lane in lanes for view in lane.views], (0, 0)
+    found: dict[View, np.ndarray] = {}
     for time_s, frame in frames:
         found |= {view: embedder.embed(frame, view.face) for view in views if view.time_s == time_s}
         size = frame.shape[1], frame.shape[0]
@@ -123,4 +125,6 @@ def _sorted_out(embeddings: np.ndarray, limit: float) -> tuple[np.ndarray, np.nd
     usual = int(np.nan_to_num(apart, nan=2 * limit).sum(axis=1).argmin())
     own = apart[usual] <= limit
     own[usual] = True
-    return own, apart[usual] > limit
+    far = apart[usual] > limit
+    # One odd frame is more often a hand or a blur.
+    return own, far & ((apart[:, far] <= limit).sum(axis=1) > 1)
