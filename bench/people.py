@@ -40,7 +40,7 @@ from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards._people.grouping import Links, sort_into_people
 from faceloom.shards._people.lanes import Lanes, read_lanes
-from faceloom.shards._people.run import LIMITS, _grouped, find_people, limit_of
+from faceloom.shards._people.run import LIMITS, find_people, grouped, limit_of
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 
 _SHARES = np.array([0.4, 0.425, 0.45, 0.475, 0.5, 0.525, 0.55]) / 0.45
@@ -77,7 +77,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
         dataset = work / "build" / "dataset"
     lanes, default = read_lanes(dataset), limit_of(DatasetRecord.load(dataset).config)
     if not labels.exists():
-        _sheets(dataset, lanes, _grouped(lanes, default)[0], work, labels)
+        _sheets(dataset, lanes, grouped(lanes, default)[0], work, labels)
         print(f"look at {work}/sheet-*.png, fill in {labels}, and run this again")
         return
     with labels.open(encoding="utf-8-sig", newline="") as file:
@@ -86,7 +86,7 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
     for share in _SHARES:
-        person, sure, may_be = _grouped(lanes, share * default)
+        person, sure, may_be = grouped(lanes, share * default)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
         print(
             f"{share * default:.3f}{'*' * bool(share == 1)}", *(_cell(truth[at], person[at]) for at in sets), sep=" | "

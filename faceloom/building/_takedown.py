@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
+from faceloom.building._person.sheet import is_sheet
 from faceloom.building._request import Request
 from faceloom.curation.audit.page.page import is_page_of
 from faceloom.curation.exports.plan import follow_takedowns, read_record
@@ -20,10 +21,8 @@ from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
-from faceloom.storage.overwriting import begins_with
 
 _READ_CLIPS = 4096
-_is_sheet = begins_with(rb"\x89PNG.*tEXtSoftware\x00faceloom people")
 
 
 @dataclass(frozen=True)
@@ -50,7 +49,7 @@ class Beside:
                     built.manifest if built.manifest.is_file() and is_manifest(built.manifest) else None,
                     built.audit if built.audit.is_file() and is_page_of(built.audit, root.name, record) else None,
                     built.export if _is_export_of(built.export, record) else None,
-                    sheet if (sheet := root.parent / "people.png").is_file() and _is_sheet(sheet) else None,
+                    built.people_sheet if built.people_sheet.is_file() and is_sheet(built.people_sheet) else None,
                 )
         return cls(dataset)
 

@@ -43,7 +43,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
         lanes = read_lanes(root)
-        rows, found = lanes.rows, _grouped(lanes, limit_of(record.config))
+        rows, found = lanes.rows, grouped(lanes, limit_of(record.config))
         del lanes
         before = read_people(root)
         earlier = before.select(["lane_id", "person"])

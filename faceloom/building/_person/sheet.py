@@ -23,13 +23,13 @@ _SIDE, _LABEL_PX = 320, 44
 _AROUND = 1.6  # hair and chin, but no neighbour
 _DEADLINE_S = 120.0
 _MARK = "faceloom people"
-_is_ours = begins_with(rb"\x89PNG.*tEXtSoftware\x00" + _MARK.encode())
+is_sheet = begins_with(rb"\x89PNG.*tEXtSoftware\x00" + _MARK.encode())
 
 
 def write_sheet(request: Request, candidates: Sequence["Candidate"]) -> str:
     """Write the faces of ``candidates`` side by side. Returns a sentence that says where they are, or why not."""
     path = request.people_sheet
-    if path.exists() and not _is_ours(path):
+    if path.exists() and not is_sheet(path):
         return f"there are no pictures, because {path} is another file"
     sources = [_source(request.dataset, each) for each in candidates]
     asked = [
@@ -53,7 +53,7 @@ def write_sheet(request: Request, candidates: Sequence["Candidate"]) -> str:
 
 def remove_sheet(request: Request) -> None:
     """Delete the sheet of an earlier run."""
-    if request.people_sheet.is_file() and _is_ours(request.people_sheet):
+    if request.people_sheet.is_file() and is_sheet(request.people_sheet):
         request.people_sheet.unlink()
 
 
