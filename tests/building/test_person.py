@@ -83,7 +83,8 @@ def test_all_groups_of_a_person_are_taken_but_nobody_who_was_seen_with_them(tmp_
 
 
 @pytest.mark.parametrize(
-    ("distances", "message"), [((0.41, 0.43), "it may be any of these people"), ((0.5, 0.7), "nobody matches clearly")]
+    ("distances", "message"),
+    [((0.41, 0.43), "no one person matches clearly; the nearest are"), ((0.5, 0.7), "nobody matches clearly")],
 )
 def test_the_user_settles_a_doubt(tmp_path, distances, message):
     out = built(tmp_path, video("a.mp4", *(Seen(away(each, at), lane=at) for at, each in enumerate(distances))))

@@ -156,7 +156,7 @@ class _Search:
                 f"--person {given}: nobody in the footage looks like this; give a clearer photo, or {self._listing}"
             )
         what = (
-            "it may be any of these people"
+            "no one person matches clearly; the nearest are"
             if len(candidates) > 1
             else "nobody matches clearly, but this is the nearest"
         )

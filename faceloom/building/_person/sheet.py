@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from faceloom.shards._people.matching import Candidate
 
 _SIDE, _LABEL_PX = 320, 44
-_AROUND = 1.6  # hair and chin, but no neighbour
+_AROUND = 1.6  # with hair and chin
 _DEADLINE_S = 120.0
 _MARK = "faceloom people"
 _is_ours = begins_with(rb"\x89PNG.*tEXtSoftware\x00" + _MARK.encode())
