@@ -99,6 +99,16 @@ def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, to
     assert len(passes) == 1
 
 
+def test_a_photo_skips_the_lanes_of_the_other_man(clip, tools, first):
+    now = settings('people.photos=["photo"]', "people.max_photo_distance=0.55")
+    now.people._faces = (tuple(rows_of(first)[0].embedding.tolist()),)
+    selection = decide(clip, tools, now, first.analysis()).selection
+    skipped = [(each.lane, round(each.t0_s)) for each in selection.stretches if each.rule == "other_person"]
+    assert skipped == [(1, 0), (0, 3)]
+    assert selection.chosen
+    assert {(each.lane.number, round(each.lane.time_s(0))) for each in selection.chosen} <= {(0, 0), (1, 3)}
+
+
 def test_turning_it_off_drops_the_table_and_changes_nothing_else(first, without):
     assert first.selection.chosen
     assert without.analysis().keys() == first.analysis().keys() - {"embeddings"}
