@@ -8,7 +8,6 @@ import itertools
 
 import numpy as np
 import scipy
-from numpy.typing import NDArray
 
 from faceloom.shards._people.groups import Groups
 from faceloom.shards._people.index import CELL, Ints, cells
@@ -17,6 +16,7 @@ _STEPS = (0.5, 0.6, 0.7, 0.75, 0.8, 0.84, 0.88, 0.91, 0.94, 0.96, 0.98)
 """Shares of the limit. Near groups must have met before far ones may unite."""
 _LAST_TREES = 8
 """The number of trees with the whole limit."""
+_LARGEST = 256
 
 
 def link(groups: Groups, among: Ints, limit: float) -> Ints:
@@ -27,8 +27,20 @@ def link(groups: Groups, among: Ints, limit: float) -> Ints:
             _link_cell(groups, cell, apart, (share * limit) ** 2)
         among = groups.remaining(among)
         if exact and share == 1:
-            break
-    return among
+            return among
+    return _gather(groups, among, limit)
+
+
+def _gather(groups: Groups, among: Ints, limit: float) -> Ints:
+    """Let the largest groups meet all that are near them. Their videos may fill many cells, but they are in only one."""
+    largest = np.sort(among[np.argsort(-groups.sizes[among], kind="stable")[:_LARGEST]])
+    found, apart = groups.nearest(among, largest, 1, limit)[0][:, 0], groups.apart()
+    near = np.setdiff1d(among[found >= 0], largest)
+    for start in range(0, max(1, len(near)), CELL):
+        _link_cell(groups, np.union1d(largest, near[start : start + CELL]), apart, limit**2)
+        # A group that has gone into another goes on under that one's number.
+        largest, apart = np.unique(groups.of_lanes()[largest]), groups.apart()
+    return groups.remaining(among)
 
 
 def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: float) -> None:
@@ -39,10 +51,13 @@ def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: 
     np.fill_diagonal(squares, np.inf)
     # A union is no nearer to anything than its nearer part. So what has no neighbour now will get none.
     near = np.flatnonzero(squares.min(axis=1) <= most)
-    cell = cell[near]
+    cell = np.sort(cell[near])
     if len(cell) < 2:
         return
-    barred: NDArray[np.int64] = np.array(apart[cell][:, cell].nonzero())
+    # Not apart[cell][:, cell], whose time grows with the number of all lanes.
+    own, other = apart[cell].nonzero()
+    at = np.searchsorted(cell, other).clip(max=len(cell) - 1)
+    barred = np.array([own, at])[:, cell[at] == other]
     while len(cell) > 1:
         squares = groups.squares(cell, cell).clip(0)
         squares[*barred] = 2 * most
