@@ -37,7 +37,7 @@ class Groups:
         """The group of each lane."""
         while ((further := self._parents[self._parents]) != self._parents).any():
             self._parents = further
-        return np.asarray(further)
+        return np.asarray(further, np.int64)
 
     def remaining(self, groups: Ints) -> Ints:
         """Those of ``groups`` that have not gone into another."""
