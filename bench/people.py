@@ -61,6 +61,8 @@ def scores(truth: np.ndarray, found: np.ndarray) -> tuple[float, float]:
 
 
 def _cell(truth: np.ndarray, found: np.ndarray) -> str:
+    if len(set(truth)) == len(set(found)) == len(truth):
+        return "no pairs"
     precision, recall = scores(truth, found)
     return f"{precision:.3f}, {recall:.3f} ({len(truth)} of {len(set(truth))} people in {len(set(found))} groups)"
 

@@ -3,6 +3,7 @@
 import pytest
 
 from faceloom.curation.ledger import manifest_rows, read_ledger
+from faceloom.shards._format.people import read_people
 from tests.e2e.command import faceloom, tree
 from tests.e2e.conftest import long_man
 from tests.s3 import BUCKET
@@ -28,6 +29,7 @@ def test_pieces_give_the_same_bytes_with_one_and_two_workers_and_are_fetched_onc
         assert sum(whole) == 1
         assert not list(scratch.rglob("*.mp4"))
     assert tree(tmp_path / "1/dataset") == tree(tmp_path / "2/dataset")
+    assert len(set(read_people(tmp_path / "2/dataset")["person"].to_pylist())) == 1
     pieces = manifest_rows(read_ledger(tmp_path / "2/dataset"))
     assert pieces["t0_s"].to_pylist() == [0, 4.084, 8.168]
     assert pieces["outcome"].to_pylist() == ["kept"] * 3
