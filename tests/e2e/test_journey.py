@@ -15,6 +15,7 @@ import pytest
 from faceloom.curation._audio.roles import LISTENS
 from faceloom.curation.audit.sql import ask
 from faceloom.curation.footage.sample_video import read_sound
+from faceloom.shards._format.people import read_people
 from faceloom.shards._format.signatures import read_signatures
 from tests import fetched, videos
 from tests.curation.measure.test_whisper import random_whisper
@@ -144,12 +145,15 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert traces(out, [right]) == set()
     assert not (out / "audit.html").exists()
 
-    # He does not come back, and nothing is done again.
-    files, cut = tree(dataset), committed(export.glob("videos/*"))
+    def state():
+        return tree(dataset) | {"people.parquet": read_people(dataset, ["lane_id", "person"]).to_pylist()}
+
+    # He does not come back, and nothing is done again, except that those who stay are sorted into the same people.
+    files, cut = state(), committed(export.glob("videos/*"))
     code, told, _ = run(*build)
     assert (code, "nothing to do" in told, "lacks some samples" in told) == (0, True, False)
     assert "2 clips of 97 frames" in run(*for_ltx2)[1]
-    assert (tree(dataset), committed(export.glob("videos/*"))) == (files, cut)
+    assert (state(), committed(export.glob("videos/*"))) == (files, cut)
     assert {path.stem for path in cut} == {alone, late}
     assert traces(out, [right]) == set()
     assert left in (out / "audit.html").read_text()
