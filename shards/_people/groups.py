@@ -41,7 +41,7 @@ class Groups:
 
     def remaining(self, groups: Ints) -> Ints:
         """Those of ``groups`` that have not gone into another."""
-        return groups[self._parents[groups] == groups]
+        return np.asarray(groups[self._parents[groups] == groups])
 
     def apart(self) -> scipy.sparse.csr_array:
         """Which groups have lanes that are ``apart``, as a symmetric matrix."""
