@@ -1,13 +1,13 @@
 """The plugin behind ``make test-quick``: ``pytest -p tests.quick``. It needs no list of tests.
 
-It leaves out the end-to-end tests, the files that start nodes of Ray or ranks, and the tests that need a browser, S3 or a
-real face. Of a test with parameters it takes the first case, and of a property five examples.
+It leaves out the end-to-end tests, the files that start nodes of Ray, ranks or a fake GPU, and the tests that need a browser,
+S3 or a real face. Of a test with parameters it takes the first case, and of a property five examples.
 """
 
 import pytest
 from hypothesis import settings
 
-_STARTERS = {"add_node", "run_ranks", "start_ranks", "FORKS"}
+_STARTERS = {"add_node", "run_ranks", "start_ranks", "on_fake_gpu", "FORKS"}
 _FIXTURES = {"browser", "s3", "task_file", "man"}
 _EXAMPLES = 5
 
