@@ -55,13 +55,26 @@ class ModelConfig(Section):
     scratch: ScratchConfig = ScratchConfig()
     seed: int = 0
     """Seed of the weights that no checkpoint provides: the face projector's first layer when training starts from CogVideoX,
-    and all weights with ``scratch``."""
+    a new adapter, and all weights with ``scratch``."""
 
     @model_validator(mode="after")
     def _named(self) -> "ModelConfig":
         if not self.init:
             raise ValueError("init must name a folder, a model in the Hugging Face cache, or scratch")
         return self
+
+
+class LoraConfig(Section):
+    """A low-rank adapter (LoRA) in the transformer, which is trained in place of the model's own weights."""
+
+    rank: int = Field(0, ge=0)
+    """Rank of the change that the adapter makes to each layer. 0: no adapter. ``--config lora`` sets it, with a stage that
+    trains the adapter."""
+    alpha: int | None = Field(None, ge=1)
+    """The change is multiplied by ``alpha`` / ``rank``. Default: the rank."""
+    targets: tuple[str, ...] = Field(("to_q", "to_k", "to_v", "to_out.0"), min_length=1)
+    """The layers to adapt, by the ends of their names. The default is attention; ``ff.net.0.proj`` and ``ff.net.2`` are the
+    feed-forward layers."""
 
 
 class CodecConfig(Section):
@@ -203,9 +216,9 @@ class ParallelConfig(Section):
     replicas: int = Field(1, ge=1)
     """Number of groups of ranks that each hold a whole model; only for stages with the strategy ``fsdp``. 1 spreads one model
     over all ranks. Set it to the number of nodes to keep the traffic between shards inside each node (HSDP)."""
-    activation_checkpointing: bool = True
+    activation_checkpointing: bool | Literal["selective"] = True
     """Keep only the inputs of each block for the backward pass, and recompute the rest. Steps take a third longer and need a
-    fraction of the memory."""
+    fraction of the memory. ``selective`` also keeps the output of attention, which halves what the blocks recompute."""
     compile: bool = False
     """Compile each block with ``torch.compile``. The first step then takes minutes, and later steps are faster."""
     init_timeout_s: float = Field(300.0, gt=0)
@@ -343,6 +356,7 @@ class TrainConfig(Section):
     dtype: Literal["fp32", "bf16"] = "bf16"
     """Precision in which the model computes. Trained parameters, summed gradients, loss and noise are always float32."""
     model: ModelConfig = ModelConfig()
+    lora: LoraConfig = Field(LoraConfig(), exclude_if=lambda lora: not lora.rank)
     codec: CodecConfig = CodecConfig(codec="vae")
     """The codec that the latents were encoded with; any other is refused."""
     data: DataConfig = DataConfig()

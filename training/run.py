@@ -24,6 +24,7 @@ from faceloom.shards.loader import resume
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training import _rehearsal
 from faceloom.training._left_out import LeftOut
+from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.checkpoint import Checkpoint, Checkpoints
@@ -238,7 +239,10 @@ class _Run:
             if self._job.held_out is not None:
                 HeldOut(self._job.held_out, data.recipe, self._left_out.held_out)
             model = self._build_model(number, data.sample_grid, "meta")
-            check_patterns(stage, [name for name, _ in model.named_parameters()])
+            names = [name for name, _ in model.named_parameters()]
+            check_patterns(stage, names)
+            if self._config.lora.rank:
+                check_trainable(stage, names)
         fetch_pipeline(self._config.model.init, "model.init")  # last, so that a mistake costs no download
         load_schedule_config(self._config.model)
         return data
@@ -247,7 +251,8 @@ class _Run:
         """The model of ``stage``; it has a landmark guider if this stage or an earlier one renders landmarks."""
         config = self._config
         guider = any(each.landmarks == "rendered" for each in config.stages[: stage + 1])
-        return build_model(config.model, config.codec, grid, guider=guider, device=device)
+        model = build_model(config.model, config.codec, grid, guider=guider, device=device)
+        return add_adapter(model, config.lora, config.model.seed)
 
     def _stage_data(self, number: int) -> TrainingData:
         config, stage = self._config, self._config.stages[number]

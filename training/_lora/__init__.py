@@ -1,0 +1,1 @@
+"""Fine-tuning with low-rank adapters: their layers, their files, and the base model that they belong to."""
