@@ -12,7 +12,6 @@ from functools import cached_property, partial
 from typing import Any
 
 import cv2
-import ray
 
 from faceloom.curation._analyse.store import Store
 from faceloom.curation._analyse.tools import FaceTools
@@ -35,7 +34,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.table import first_failure
-from faceloom.runtime.failures import machine_is_at_fault, message_of
+from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime.failures import _raise_if_of_machine, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
 from faceloom.storage.transfers import attempts
@@ -136,8 +136,7 @@ class FaceWork:
             selection = pipeline.decide(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
         except Exception as error:
-            if machine_is_at_fault(error):
-                raise  # the engine tries the clip on another worker
+            _raise_if_of_machine(error)
             selection = replace(pipeline.selection, chosen=()) if pipeline else Selection()
             if config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
                 selection = Selection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
@@ -217,8 +216,7 @@ class FlowWork:
         try:
             fields = finish(draft, self._tools, self._config, statistics, clock)
         except Exception as error:
-            if machine_is_at_fault(error):
-                raise  # the engine tries the clip on another worker
+            _raise_if_of_machine(error)
             outcome = _failure(decision.clip, clock, error)
             if isinstance(error, CannotLoad):
                 decision = replace(decision, _reuse=Reuse(cannot_load=str(error)))
@@ -230,8 +228,8 @@ class FlowWork:
 
 # The same classes as Ray actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
 # is an object of its own.
-FaceWorker: Any = ray.remote(FaceWork)
-FlowWorker: Any = ray.remote(FlowWork)
+FaceWorker: Any = gpu_actor(FaceWork)
+FlowWorker: Any = gpu_actor(FlowWork)
 
 
 def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
@@ -255,8 +253,7 @@ def _cut(
     try:
         draft = pipeline.cut(chosen, clock)
     except Exception as error:
-        if machine_is_at_fault(error):
-            raise
+        _raise_if_of_machine(error)
         outcome = _failure(chosen.clip, clock, error, told)
     row = replace(row, clip=chosen.clip, track=chosen.track, lane=chosen.lane.number, signature=chosen.signature)
     if row._reuse is not None and draft is not None:

@@ -9,7 +9,7 @@ from logging import getLogger
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
-from faceloom.errors import UserError
+from faceloom.host._gpu_errors import GpuError
 
 if TYPE_CHECKING:  # torch costs seconds and hundreds of MB; processes that only read the config never need it
     import torch
@@ -29,10 +29,10 @@ def torch_device(choice: Device, key: str) -> "torch.device":
         return torch.device("cpu" if choice == "cpu" else "cuda")
     fault = gpu_fault()
     if choice == "cuda":
-        raise UserError(f"{key} is cuda, but torch sees no CUDA device; {fault or f'set {key} to auto or cpu'}")
+        raise GpuError(f"{key} is cuda, but torch sees no CUDA device; {fault or f'set {key} to auto or cpu'}")
     ray = sys.modules.get("ray")
     if ray is not None and ray.is_initialized() and ray.get_gpu_ids():
-        raise UserError(
+        raise GpuError(
             f"a worker on {socket.gethostname()} has reserved a GPU, but torch sees none; {fault or 'see: faceloom doctor'}"
         )
     if fault:
@@ -59,14 +59,15 @@ def computes_bfloat16() -> bool:
 
 
 @contextmanager
-def repeatable_inference() -> Iterator[None]:
+def repeatable_inference(*, tf32: bool = False) -> Iterator[None]:
     """Run without gradients, with deterministic cuDNN kernels and full float32.
 
     A GPU then repeats its results bit for bit, and they stay close to the CPU's. The CPU repeats its results bit for bit if
-    the process always uses the same number of threads.
+    the process always uses the same number of threads. With ``tf32``, a GPU that has tensor cores convolves on them, with
+    factors that are rounded to 10 bits.
     """
     import torch
 
     # `flags` switches cuDNN off by default.
-    with torch.inference_mode(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=False):
+    with torch.inference_mode(), torch.backends.cudnn.flags(enabled=True, deterministic=True, allow_tf32=tf32):
         yield

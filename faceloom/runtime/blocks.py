@@ -5,6 +5,8 @@ from typing import Generic, TypeVar
 
 import ray
 
+from faceloom.runtime._gpus import GpuPlace
+
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
 
@@ -87,6 +89,8 @@ class Job(Generic[ItemT, ResultT]):
     nodes: int = 0
     result: ResultT | None = None
     payload: ray.ObjectRef | None = None
+    failed_on: list[GpuPlace | None] = field(default_factory=list)
+    """The GPU of each worker that was lost, whoever was to blame."""
 
     @property
     def stale(self) -> bool:
@@ -97,3 +101,4 @@ class Job(Generic[ItemT, ResultT]):
         """Move to the next pool, with the result and payload of the current one."""
         self.pool, self.result, self.payload = self.pool + 1, result, payload
         self.losses = self.nodes = 0
+        self.failed_on = []

@@ -7,7 +7,7 @@ driver sees only results.
 Workers start when there is work for them. Only where a later pool might then find no room does it start in advance.
 
 If a worker is lost, its item is tried once more on a fresh worker, and given up after a second loss. The first three losses
-of a whole node do not count.
+of a whole node do not count, and no error of a GPU does.
 
 A :class:`Procedure` defines what items and results are, and what happens to them. For curation, an item is a clip, its parts
 are the windows that passed, and a payload is a draft or a finished sample.
@@ -24,6 +24,7 @@ import ray
 from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
+from faceloom.host._gpu_errors import GpuError, is_gpu_error, summary
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.failures import machine_is_at_fault as machine_is_at_fault  # its former place, in commit ab3663c
@@ -35,6 +36,7 @@ logger = getLogger("faceloom.engine")
 
 _LOSSES = 2
 _NODES = 3
+_GPU_FAULTS = 20
 _WRITERS = 2
 _TICK_S = 0.5
 _RESIZE_S = 5.0
@@ -252,7 +254,8 @@ class Engine(Generic[ItemT, ResultT]):
                 continue
             since = self._starved.setdefault(name, now)
             lacking = self._lacking(pool.spec.needs)
-            self._progress.waiting[name] = told = lacking or "it is loading its models, or other jobs use the cluster"
+            told = pool.gpus.fault or lacking or "it is loading its models, or other jobs use the cluster"
+            self._progress.waiting[name] = told
             if now - since >= self._wait_s:
                 raise UserError(
                     f"no {name} worker could start within {self._wait_s:g} s: {told}; fix this, then run the same "
@@ -381,13 +384,15 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _died(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: RayError) -> None:
         """Handle a worker that is gone, or that raised an error."""
-        kind = "WorkerDied"
-        if isinstance(error, RayTaskError):
+        kind, told = "WorkerDied", reason(error)
+        if isinstance(error, RayTaskError) and is_gpu_error(error.cause):
+            kind, told = GpuError.__name__, summary(error.cause)
+        elif isinstance(error, RayTaskError):
             kind = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
             alive = {node["NodeID"] for node in ray.nodes() if node["Alive"]}
             kind = "NodeLost" if error.preempted or worker.node not in alive else kind
-        self._lost(pool, worker, kind, reason(error))
+        self._lost(pool, worker, kind, told)
 
     def _lost(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str) -> None:
         """Handle the loss of a worker. Its job is tried again, or given up if the item is likely to blame."""
@@ -398,7 +403,17 @@ class Engine(Generic[ItemT, ResultT]):
             *("the %s worker of %s was lost (%s): %s", name, self._procedure.name(job.case.item), error, told),
             extra=self._extra(job, name, error) | {"node": worker.node},
         )
-        if error == "NodeLost" and job.nodes < _NODES:
+        of_gpu = error == GpuError.__name__
+        pool.suspect_gpu(worker, told, certain=of_gpu)
+        job.failed_on.append(worker.gpu)
+        if of_gpu:
+            if len(job.failed_on) >= _GPU_FAULTS:
+                ray.kill(worker.actor)
+                raise UserError(
+                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({told}); fix the "
+                    "cause or leave it out, then run the same command again"
+                )
+        elif error == "NodeLost" and job.nodes < _NODES:
             job.nodes += 1  # after that, the item itself may be what brings nodes down
         else:
             job.losses += 1

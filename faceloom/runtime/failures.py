@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
+from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, is_gpu_error
+
 _LISTED = 20
 
 
@@ -30,8 +32,7 @@ class Failure:
 
         Raises ``error`` again if the machine is to blame, so that the engine tries the item on another worker.
         """
-        if machine_is_at_fault(error):
-            raise error
+        _raise_if_of_machine(error)
         return cls(stage, type(error).__name__, message or message_of(error), of_item, traceback.format_exc())
 
 
@@ -77,7 +78,16 @@ def machine_is_at_fault(error: Exception) -> bool:
     A worker raises such an error instead of returning a result, and the engine tries the item on another worker.
     """
     full = isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EIO, errno.ESTALE, errno.EMFILE}
-    return full or isinstance(error, MemoryError) or type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
+    by_name = type(error).__name__ in {"OutOfMemoryError", "AcceleratorError"}
+    return full or isinstance(error, MemoryError) or by_name or gpu_is_at_fault(error)
+
+
+def _raise_if_of_machine(error: Exception) -> None:
+    """Pass ``error`` on to the engine if the machine is to blame, so that it tries the item on another worker."""
+    if gpu_is_at_fault(error) and not is_gpu_error(error):
+        raise GpuError(message_of(error)) from error  # the driver does not get the errors that led to this one
+    if machine_is_at_fault(error):
+        raise error
 
 
 def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[str]:

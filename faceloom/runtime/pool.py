@@ -16,6 +16,7 @@ import ray
 from ray.exceptions import RayActorError, RayError
 
 from faceloom.errors import UserError
+from faceloom.runtime._gpus import GpuHealth, GpuPlace, whereabouts
 from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
@@ -102,6 +103,7 @@ class Worker(Generic[ItemT, ResultT]):
     until: float = math.inf
     allowance: ray.ObjectRef | None = None
     stream: ray.ObjectRefGenerator | None = None
+    gpu: GpuPlace | None = None
 
     def returned(self, ref: ray.ObjectRef) -> Any:
         """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
@@ -116,8 +118,8 @@ class Worker(Generic[ItemT, ResultT]):
 class Pool(Generic[ItemT, ResultT]):
     """The workers of one pool: idle, busy with one job, starting, or in doubt. ``target`` is how many there should be.
 
-    A job whose worker was lost waits for the replacement, so that a fresh worker tries it. While ``on_demand`` is true,
-    a worker starts only when a job waits for it.
+    A job whose worker was lost waits for the replacement, so that a fresh worker tries it; on GPUs, it goes to another GPU
+    if it can. While ``on_demand`` is true, a worker starts only when a job waits for it.
     """
 
     def __init__(self, spec: PoolSpec[ItemT, ResultT], on_demand: bool = False) -> None:
@@ -131,6 +133,9 @@ class Pool(Generic[ItemT, ResultT]):
         self.starting: dict[ray.ObjectRef, Worker[ItemT, ResultT]] = {}
         self.doubted: dict[ray.ObjectRef, Worker[ItemT, ResultT]] = {}
         self.unheard: list[Worker[ItemT, ResultT]] = []
+        self.gpus = GpuHealth(spec.name)
+        self._benched: list[Worker[ItemT, ResultT]] = []
+        """They only occupy bad GPUs, and do not count as workers."""
         self._failed_starts = 0
         self._lost_starts = 0
         self._failures_in_row = 0
@@ -159,10 +164,16 @@ class Pool(Generic[ItemT, ResultT]):
 
     def dispatch(self) -> None:
         """Give queued jobs to idle workers, and start workers for the other jobs as far as there is room."""
+        postponed = []
         while self.idle and self.queue:
             job = self.queue.popleft()
-            if not job.stale:
-                self._submit(self.idle.pop(), job)
+            if job.stale:
+                continue
+            if worker := self._take_idle(job):
+                self._submit(worker, job)
+            else:
+                postponed.append(job)
+        self.queue.extendleft(reversed(postponed))
         self._grow()
 
     def dismiss_idle(self) -> None:
@@ -179,7 +190,7 @@ class Pool(Generic[ItemT, ResultT]):
         """
         worker = self.starting.pop(ref)
         try:
-            worker.node = ray.get(ref)
+            worker.node, worker.gpu, fault = ray.get(ref)
         except RayError as error:
             # A worker may also be lost before it has begun, with its node or because the machine is full.
             if isinstance(error, RayActorError) and error.actor_init_failed:
@@ -194,6 +205,14 @@ class Pool(Generic[ItemT, ResultT]):
                     raise UserError(f"{name} workers cannot start: {reason(error)}") from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
+            return
+        if worker.gpu and fault:
+            self.gpus.failed(worker.gpu, fault)
+        if self.gpus.is_bad(worker.gpu):
+            self._bench(worker)
+            return
+        if fault:
+            self.replace(worker, None)
             return
         self._failed_starts = self._lost_starts = 0
         job, worker.job = worker.job, None
@@ -210,6 +229,7 @@ class Pool(Generic[ItemT, ResultT]):
             self.replace(worker, None)
             return
         self._failures_in_row = 0
+        self.gpus.worked(worker.gpu)
         if verdict.worn or worker.served == self.spec.recycle_after:
             self._close([worker])
             self.recycled += 1
@@ -238,13 +258,20 @@ class Pool(Generic[ItemT, ResultT]):
                 "delete any ledger fragments that contain these failures, and run the same command again"
             )
 
+    def suspect_gpu(self, worker: Worker[ItemT, ResultT], told: str, *, certain: bool) -> None:
+        """Count the loss of a worker against its GPU. Unless that is ``certain`` to have failed, the last GPU is spared."""
+        others = any(other.gpu != worker.gpu for other in (*self.idle, *self.busy.values()))
+        # One hiccup ends all workers that share a GPU. Only their successors show whether it lasts.
+        if worker.gpu and worker.served == 1 and (certain or others):
+            self.gpus.failed(worker.gpu, told)
+
     def replace(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT] | None) -> None:
-        """Start another worker in place of this one. It gets ``job`` first."""
+        """Start another worker in place of this one. It gets ``job`` first, unless it may get the same GPU."""
         # It may be unreachable rather than dead, and would then keep its CPU.
         ray.kill(worker.actor)
         if job is None:
             self._grow()
-        elif self.size < self.target:
+        elif self.size < self.target and worker.gpu is None:
             self._start(job)
         else:
             self.queue.appendleft(job)
@@ -285,8 +312,27 @@ class Pool(Generic[ItemT, ResultT]):
         """Kill all workers."""
         everyone = [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
         self._close(self.idle)
-        for worker in everyone:
+        for worker in (*everyone, *self._benched):
             ray.kill(worker.actor)
+
+    def _take_idle(self, job: Job[ItemT, ResultT]) -> Worker[ItemT, ResultT] | None:
+        """An idle worker for ``job``; None if it should wait for a busy one, on whose GPU it has not failed yet."""
+        for worker in reversed(self.idle):
+            if worker.gpu not in job.failed_on:
+                self.idle.remove(worker)
+                return worker
+        return None if any(worker.gpu not in job.failed_on for worker in self.busy.values()) else self.idle.pop()
+
+    def _bench(self, worker: Worker[ItemT, ResultT]) -> None:
+        """Let ``worker`` occupy its bad GPU. Raises :class:`UserError` if no GPU is left."""
+        self._benched.append(worker)
+        gpus = {node["NodeID"]: node["Resources"].get("GPU", 0.0) for node in ray.nodes() if node["Alive"]}
+        bad = {each.gpu for each in self._benched if each.node in gpus and self.gpus.is_bad(each.gpu)}
+        if not self.living and sum(len(gpu.ids) for gpu in bad if gpu) >= sum(gpus.values()):
+            raise UserError(
+                f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix it, or if it is full, end other "
+                "programs or use fewer workers; then run the same command again"
+            )
 
     def _close(self, workers: list[Worker[ItemT, ResultT]]) -> None:
         if self.spec.close is not None and workers:
@@ -302,7 +348,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
         actor = self.spec.create()
-        self.starting[actor.__ray_call__.remote(_node)] = Worker(actor, job=job)
+        self.starting[actor.__ray_call__.remote(whereabouts)] = Worker(actor, job=job)
 
     def _submit(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT]) -> None:
         spec = self.spec
@@ -328,8 +374,3 @@ def _extended(worker: Worker[ItemT, ResultT], now: float) -> bool:
     except RayError:
         return True  # the call itself will fail, too, which is handled before the next look
     return worker.until >= now
-
-
-def _node(_worker: object) -> str:
-    """Return the id of the node that a worker runs on. The worker itself calls this."""
-    return str(ray.get_runtime_context().get_node_id())

@@ -8,7 +8,6 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 import ray
-import torch
 
 from faceloom.animation import loading
 from faceloom.animation.animate_config import AnimateConfig
@@ -223,7 +222,7 @@ def test_a_pair_over_which_workers_are_lost_is_one_failed_row(checkpoint, tmp_pa
 
 
 def test_a_pair_over_which_memory_runs_out_is_one_failed_row_with_the_remedy(checkpoint, files, tmp_path, monkeypatch):
-    full = torch.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB.")
+    full = RuntimeError("DefaultCPUAllocator: can't allocate memory")
     row = Row("large", files / "man.png", files / "talk.mp4", 0)
     plan = plan_batch(checkpoint, AnimateConfig(), [row], tmp_path / "out")
     worker = PairAnimator(str(checkpoint), AnimateConfig.model_validate({"load": {"device": "cpu"}}), str(plan.folder))

@@ -1,4 +1,10 @@
-from faceloom.runtime.failures import failure_lines
+import pickle
+
+import pytest
+
+from faceloom.animation.out_of_memory import telling_remedy
+from faceloom.host._gpu_errors import is_gpu_error
+from faceloom.runtime.failures import Failure, failure_lines, machine_is_at_fault
 
 
 def failed(names: range) -> list[dict[str, str]]:
@@ -18,3 +24,29 @@ def test_the_first_of_very_many_are_told_and_the_others_counted():
 
 def test_a_run_without_failures_says_nothing_of_them():
     assert list(failure_lines([], "clip")) == []
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate(handle)`",
+        "cuDNN error: CUDNN_STATUS_EXECUTION_FAILED",
+        "CUDA driver initialization failed, you might not have a CUDA gpu.",
+        "GET was unable to find an engine to execute this computation",
+    ],
+)
+def test_an_error_of_a_gpu_is_the_machines(message):
+    assert machine_is_at_fault(RuntimeError(message))
+
+
+def test_neither_the_name_of_a_file_nor_a_bad_index_is_an_error_of_a_gpu():
+    assert not is_gpu_error(ValueError("How to fix a CUDA error.mp4 has no frames"))
+    assert not is_gpu_error(RuntimeError("CUDA error: device-side assert triggered"))
+
+
+def test_the_driver_recognises_an_error_of_a_gpu_that_was_put_into_other_words():
+    with pytest.raises(MemoryError) as worded, telling_remedy(None):
+        raise RuntimeError("CUDA error: out of memory")
+    with pytest.raises(Exception, match="end other programs") as raised:
+        Failure.of(worded.value, "animate", of_item=True)
+    assert is_gpu_error(pickle.loads(pickle.dumps(raised.value)))  # noqa: S301

@@ -16,6 +16,7 @@ from faceloom.curation.adding._columns.stored_window import StoredSample, Stored
 from faceloom.curation.measure._loading.own import Own, worker_device
 from faceloom.curation.workers import start_worker
 from faceloom.errors import UserError
+from faceloom.runtime._gpus import gpu_actor
 from faceloom.runtime._runner import Runner, unwritable
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, message_of
@@ -65,7 +66,7 @@ class _Measurer:
         return _Values(sample.clip_id, {**statistics, **texts}, worn=resident_mib() > self._recycle_mib), None
 
 
-_MeasureWorker: Any = ray.remote(_Measurer)
+_MeasureWorker: Any = gpu_actor(_Measurer)
 
 
 class MeasureRunner(Runner[StoredSample, _Values]):

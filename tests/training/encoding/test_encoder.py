@@ -109,7 +109,7 @@ def test_what_is_the_machines_fault_is_no_outcome(base: Path, monkeypatch: pytes
 
 def test_what_breaks_in_the_codec_may_be_the_workers_fault(base: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(_codec: PixelsCodec, _frames: np.ndarray) -> np.ndarray:
-        raise RuntimeError("CUDA error: an illegal memory access")
+        raise RuntimeError("could not create a primitive")
 
     monkeypatch.setattr(PixelsCodec, "encode_video", fail)
     failure = encoder_of(base).encode(samples_of(prepare(EncodeConfig(), base))[0])[0].failure
