@@ -18,4 +18,4 @@ curate:
     flow:
       workers: 128               # 32 GPUs with 4 workers each
       gpus: 0.25                 # default 0; one worker leaves a large GPU idle most of the time
-      cpus: 2                    # default 0.5; for decoding and encoding
+      cpus: 1                    # default 0.5; a worker decodes and computes statistics in one thread

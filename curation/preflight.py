@@ -284,7 +284,7 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     face = fits(cpus - flow * run.flow.cpus, run.face.cpus)
     if run.face.gpus:
         face = min(face, fits(gpus - flow * run.flow.gpus, run.face.gpus))
-    if run.flow.gpus and "cpus" not in run.face.model_fields_set:
+    if run.flow.gpus and run.face.cpus < 1 and "cpus" not in run.face.model_fields_set:
         face = min(face, int(cpus) - flow)  # half a CPU is meant for a core that is shared with a flow worker
     sizes = PoolSizes(face=run.face.workers or max(1, min(face, _placed(run.face, resources))), flow=flow)
     if "memory" not in resources:

@@ -8,6 +8,7 @@ when it is needed, so that its variant can change without computing flow again.
 
 import math
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
@@ -37,6 +38,9 @@ RAFT_MULTIPLE = 8
 RAFT_MINIMUM = 128
 """RAFT's input sides are multiples of 8, and at least this long because of its four-level correlation pyramid."""
 
+_CUDNN_BATCH = 65_536
+"""cuDNN's grid sampler refuses a batch of this size. RAFT gives it one entry for each cell of each pair."""
+
 
 class FlowConfig(Section):
     """How optical flow is estimated. All settings but ``device`` can change the result, ``threads`` only in its last bits."""
@@ -55,9 +59,10 @@ class FlowConfig(Section):
     for faces that hardly move, and a little worse for quick motion."""
     device: Device = "auto"
     """``auto`` uses a GPU if torch finds one."""
-    dtype: Literal["auto", "fp32", "bf16"] = Field(default="auto", exclude_if=lambda dtype: dtype == "auto")
+    dtype: Literal["auto", "fp32", "bf16", "tf32"] = Field(default="auto", exclude_if=lambda dtype: dtype == "auto")
     """Number format of RAFT's convolutions. ``auto`` is bf16 on processors that compute it natively (AMX, AVX512-BF16), and
-    fp32 on others and on GPUs. The flow then differs by about 0.01 px between processors; set fp32 for equal results."""
+    fp32 on others and on GPUs. The flow then differs by about 0.01 px between processors; set fp32 for equal results.
+    ``tf32`` uses the tensor cores of Ampere and later GPUs, and means fp32 elsewhere."""
     batch_pairs: int = Field(default=4, ge=1)
     """Pairs of frames per batch. More pairs take more memory."""
     threads: int = Field(default=1, ge=1)
@@ -91,7 +96,7 @@ class FlowEstimator:
     :class:`UserError` if the weights do not fit the model, or if CUDA is requested but absent.
     """
 
-    dtype: Literal["fp32", "bf16"]
+    dtype: Literal["fp32", "bf16", "tf32"]
     """The number format that is used."""
 
     def __init__(self, config: FlowConfig, weights: Path) -> None:
@@ -99,6 +104,8 @@ class FlowEstimator:
         self.device = torch_device(config.device, "flow.device")
         if config.dtype == "auto":
             self.dtype = "bf16" if self.device.type == "cpu" and computes_bfloat16() else "fp32"
+        elif config.dtype == "tf32" and self.device.type == "cpu":
+            self.dtype = "fp32"
         else:
             self.dtype = config.dtype
         self._raft = load_raft(config.model, weights).to(self.device)
@@ -144,7 +151,7 @@ class FlowEstimator:
         height, width = frames.shape[1:3]
         carried: torch.Tensor | None = None
         for start in range(0, len(frames) - 1, self.config.batch_pairs):
-            with repeatable_inference():
+            with repeatable_inference(tf32=self.dtype == "tf32"):
                 images = self._images(frames[start : start + self.config.batch_pairs + 1])
                 # Each frame is the second of one pair and the first of the next. Its features are computed once.
                 fresh = self._raft.feature_encoder(images if carried is None else images[1:])
@@ -182,8 +189,11 @@ def raft_flow(
     hidden, context = torch.tanh(hidden), torch.relu(context)
     origin = make_coords_grid(len(images), *first.shape[-2:], device=images.device)
     target = origin
+    # Only where cuDNN must be avoided, because torch's own sampler may round differently.
+    too_many = origin[:, 0].numel() >= _CUDNN_BATCH
     for _ in range(iterations):
-        correlation = raft.corr_block.index_pyramid(centroids_coords=target)
+        with torch.backends.cudnn.flags(enabled=False) if too_many else nullcontext():
+            correlation = raft.corr_block.index_pyramid(centroids_coords=target)
         hidden, delta = raft.update_block(hidden, context, correlation, target - origin)
         target = target + delta
     mask = None if raft.mask_predictor is None else raft.mask_predictor(hidden)

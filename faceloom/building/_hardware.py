@@ -13,9 +13,14 @@ from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
 from faceloom.runtime import _foreseen
+from faceloom.runtime.workers import fits
 
-_GPU_GIB = 8
-"""GPU memory for each flow worker."""
+GPU_FLOW = {"scale": 0.5, "dtype": "tf32"}
+"""bench/README.md says how close this size is to the full one, which takes four times the operations."""
+_GPU_GIB = 5
+"""GPU memory for each worker. A flow worker's tensors take 3.2 GiB at full size; the rest is for CUDA itself."""
+_FLOW_SHARE = 3 / 16
+"""The flow pool's share of all CPU time if RAFT runs on GPUs: 0.7 s for a sample, against 3 s in the face pool."""
 _MOST_ON_A_GPU = 4
 _HELD_MIB_PER_CPU = 128
 _MOST_KEPT_MIB = 2560
@@ -42,6 +47,15 @@ class Hardware:
         """The sum over all nodes."""
         return sum(node.get(resource, 0.0) for node in self.nodes)
 
+    def without(self, cpus: float, gib: float) -> "Hardware":
+        """What is left beside workers on the GPUs that take so much in all. A node gives them at most half of its own."""
+        taken, gpus = {"CPU": cpus, "memory": gib * 2**30}, self.total("GPU") or 1.0
+        nodes = [
+            {kind: max(has / 2, has - taken.get(kind, 0.0) * node.get("GPU", 0.0) / gpus) for kind, has in node.items()}
+            for node in self.nodes
+        ]
+        return Hardware(nodes, self.gpus)
+
     def __str__(self) -> str:
         return (
             f"{self.total('CPU'):g} CPU, {self.total('GPU'):g} GPU, {self.total('memory') / 2**30:.0f} GiB for workers"
@@ -63,10 +77,12 @@ def uses_gpus(config: CurationConfig, hardware: Hardware) -> bool:
 def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``quick``.
 
-    Whoever chooses a scale or iterations gets RAFT on every frame, and the other setting from the config ``cpu``.
+    There, whoever chooses a scale or iterations gets RAFT on every frame, and the other setting from the config ``cpu``.
     """
-    if config.flow.model == "none" or uses_gpus(config, hardware):
+    if config.flow.model == "none":
         return {}
+    if uses_gpus(config, hardware):
+        return {"flow": GPU_FLOW}
     chosen = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
     cheap = other_than_default(load(CurationConfig, "cpu" if chosen else "quick"))["flow"]
     return {"flow": {key: value for key, value in cheap.items() if key != "device"}}
@@ -87,11 +103,18 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     """
     on_gpus = uses_gpus(config, hardware)
     face_gib, flow_gib = worker_gib(config, on_gpus)
-    with_gpus = [node for node in hardware.nodes if node.get("GPU")]
-    # Pools share a core only if both have real work for it.
-    shared = not on_gpus and (config.flow.model != "none" or config.face.encoder == "siglip")
-    face = _cpus(face_gib, hardware.nodes, 0.5 if shared else 1.0 if on_gpus else 0.75)
-    flow = _cpus(flow_gib, with_gpus if on_gpus else hardware.nodes, 0.5 if shared else 1.0 if on_gpus else 0.25)
+    gpus = config.run.flow.gpus or 1 / max(_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus else 1)
+    if on_gpus:
+        workers = config.run.flow.workers or max(1, fits(hardware.total("GPU"), gpus))
+        # Face workers set the pace, so flow workers wait for a part of their time.
+        flow = min(1.0, math.ceil(_FLOW_SHARE * hardware.total("CPU") / workers * 4) / 4) or 1.0
+        for_faces = hardware.without(workers * flow, workers * flow_gib)
+        face = _cpus(face_gib, for_faces.nodes, 1.0)
+    else:
+        # Pools share a core only if both have real work for it.
+        shared, for_faces = config.flow.model != "none" or config.face.encoder == "siglip", hardware
+        face = _cpus(face_gib, hardware.nodes, 0.5 if shared else 0.75)
+        flow = _cpus(flow_gib, hardware.nodes, 0.5 if shared else 0.25)
     # However small the machine is, one worker of each pool may try.
     shrink = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face + flow))
     pools: dict[str, dict[str, float]] = {
@@ -100,12 +123,12 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     }
     # Each worker's samples wait for the other pieces of their block.
     held = {"held_mib": max(config.run.held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
-    pools["face"] |= _kept_frames(config, hardware, face * shrink, face_gib)
+    pools["face"] |= _kept_frames(config, for_faces, face * shrink, face_gib)
     if not on_gpus:
         return {"run": pools | held}
     if hardware.gpus and (fault := cuda_fault(hardware.gpus[0].driver)):
         raise UserError(f"{fault}; or work without the GPU: --set run.flow.gpus=0")
-    pools["flow"]["gpus"] = 1 / max(_workers_per_gpu(hardware), 2 if config.run.face.gpus else 1)
+    pools["flow"]["gpus"] = gpus
     return {"run": pools | held, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
 
 
@@ -135,10 +158,15 @@ def _kept_frames(config: CurationConfig, hardware: Hardware, cpus: float, gib: f
     return {"kept_mib": min(pool.kept_mib + max(0, math.floor((min(shares) - gib) * 8)) * 128, _MOST_KEPT_MIB)}
 
 
-def _workers_per_gpu(hardware: Hardware) -> int:
-    """1, 2 or 4. Ray does not say how much memory the GPUs of other machines have, so those get one."""
-    if not hardware.gpus:
-        return 1
-    by_memory = min(gpu.free_mib or 0 for gpu in hardware.gpus) / 1024 / _GPU_GIB
-    by_cpus = hardware.total("CPU") / hardware.total("GPU") / _CPUS_PER_GPU_WORKER
-    return 1 << int(math.log2(max(1, min(by_memory, by_cpus, _MOST_ON_A_GPU))))
+def _workers_per_gpu(hardware: Hardware, gib: float) -> int:
+    """1, 2 or 4 workers that take ``gib`` of their node's memory each. Half of that memory stays for the face workers."""
+    limits = [_room_on_a_gpu(hardware), hardware.total("CPU") / (hardware.total("GPU") or 1) / _CPUS_PER_GPU_WORKER]
+    for node in hardware.nodes:
+        if gpus := node.get("GPU"):
+            limits += [node["CPU"] / gpus, node.get("memory", math.inf) / 2**30 / 2 / gib / gpus]
+    return 1 << int(math.log2(max(1, min(limits))))
+
+
+def _room_on_a_gpu(hardware: Hardware) -> float:
+    """For how many workers. Ray does not say how much memory the GPUs of other machines have; they are taken to be large."""
+    return min([_MOST_ON_A_GPU, *((gpu.free_mib or 0) / 1024 / _GPU_GIB for gpu in hardware.gpus)])

@@ -24,7 +24,7 @@ def node(cpus, gib, gpus=0):
 
 def chosen(hardware, *overrides, **options):
     config = Recipe(overrides=overrides, **options).settings(hardware)
-    return config, pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "GPU", "memory")})
+    return config, pool_sizes(config.run, {kind: hardware.total(kind) for kind in ("CPU", "GPU", "memory")}, config)
 
 
 def test_cpus_get_the_cheaper_flow_and_real_tokens():
@@ -52,20 +52,33 @@ def test_kept_frames_take_spare_memory_and_cost_no_worker(cpus, gib, target):
         assert config.run.face.kept_mib * 2**20 > 60 * 12 * 1920 * 1080 * 1.5  # a piece of 1080p
 
 
-def test_gpus_get_the_full_flow_and_no_core_has_two_workers():
-    config, sizes = chosen(Hardware([node(128, 700, 8)], [A800] * 8))
-    assert (config.flow.scale, config.flow.iterations, config.flow.device, config.face.device) == (
-        1,
-        12,
-        "cuda",
-        "cuda",
-    )
-    assert (sizes.face, sizes.flow) == (96, 32)
+def test_gpus_get_tensor_cores_and_half_the_size():
+    config, _ = chosen(Hardware([node(128, 700, 8)], [A800] * 8))
+    assert (config.flow.scale, config.flow.iterations, config.flow.every, config.flow.dtype) == (0.5, 12, 1, "tf32")
+    assert config.flow.device == config.face.device == "cuda"
 
 
-def test_a_small_gpu_or_one_of_unknown_size_is_not_shared():
-    for gpus in ([Gpu("RTX 3060", 12288, 11000, "580.65")], []):
-        assert chosen(Hardware([node(32, 90, 1)], gpus))[1].flow == 1
+def test_a_build_that_began_at_full_size_stays_so():
+    flow = Recipe().settings(Hardware([node(128, 700, 8)]), {"face": {"encoder": "siglip"}}).flow
+    assert (flow.scale, flow.dtype, flow.device) == (1, "auto", "cuda")
+
+
+@pytest.mark.parametrize(("nodes", "gib"), [(1, 700), (1, 350), (4, 700)])
+def test_four_flow_workers_share_a_gpu_and_three_cores(nodes, gib):
+    _, sizes = chosen(Hardware([node(128, gib, 8)] * nodes, [A800] * 8 if nodes == 1 else []))
+    assert (sizes.face, sizes.flow) == (104 * nodes, 32 * nodes)
+
+
+@given(cpus=st.integers(1, 256), gib=st.integers(8, 1024), gpus=st.integers(1, 8))
+def test_the_workers_of_a_node_with_gpus_fit(cpus, gib, gpus):
+    config, sizes = chosen(Hardware([node(cpus, gib, gpus)]))
+    assert sizes.face * config.run.face.cpus + sizes.flow * config.run.flow.cpus <= cpus
+    assert sizes.face * (0.6 + config.run.face.kept_mib / 1024) + sizes.flow * 4 <= gib
+
+
+@pytest.mark.parametrize(("mib", "workers"), [(8000, 1), (12000, 2), (24000, 4)])
+def test_a_gpu_is_shared_as_far_as_its_memory_allows(mib, workers):
+    assert chosen(Hardware([node(32, 90, 1)], [Gpu("RTX", mib, mib, "580.65")]))[1].flow == workers
 
 
 def test_another_trainer_gets_no_network_and_leaves_the_gpus_alone():
@@ -100,9 +113,9 @@ def test_what_the_user_sets_wins():
     assert chosen(Hardware([node(2, 16)]), "flow.scale=1")[0].flow.scale == 1
 
 
-def test_a_cluster_that_has_yet_to_grow_gets_the_full_flow():
+def test_a_cluster_that_has_yet_to_grow_gets_the_flow_of_gpus():
     config, sizes = chosen(Hardware([]), config="cluster")
-    assert (config.flow.scale, config.run.flow.gpus, sizes.flow) == (1, 0.25, 128)
+    assert (config.flow.scale, config.run.flow.gpus, sizes.flow) == (0.5, 0.25, 128)
 
 
 def test_a_driver_that_is_too_old_is_named():

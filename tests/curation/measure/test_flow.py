@@ -234,3 +234,33 @@ def test_repeats_of_the_last_frame_do_not_move_and_do_not_count():
 def test_content_outside_the_frame_is_refused():
     with pytest.raises(ValueError, match=r"columns 8\.\.32"):
         flow.clip_flow(np.zeros((5, 16, 24, 3), np.uint8), (8, 32), 5, FakeEstimator())
+
+
+@pytest.mark.parametrize("dtype", ["auto", "tf32"])
+def test_a_gpu_convolves_on_tensor_cores_only_if_asked(dtype, monkeypatch):
+    monkeypatch.setattr(flow, "torch_device", lambda *_: torch.device("meta"))
+    subject, allowed = estimator(dtype=dtype, iterations=1), set()
+    for module in subject._raft.modules():
+        module.register_forward_pre_hook(lambda *_: allowed.add(torch.backends.cudnn.allow_tf32))
+    with pytest.raises(NotImplementedError, match="copy out of meta"):  # the finished flow
+        next(subject.pairs(np.zeros((2, 128, 128, 3), np.uint8)))
+    assert allowed == {dtype == "tf32"}
+
+
+def test_a_cpu_has_no_tensor_cores_and_records_none():
+    assert estimator(dtype="tf32").dtype == "fp32"
+
+
+@pytest.mark.parametrize(("pairs", "by_cudnn"), [(12, True), (13, False)])
+def test_cudnn_gets_no_batch_that_its_grid_sampler_refuses(pairs, by_cudnn, monkeypatch):
+    sample, seen = torch.nn.functional.grid_sample, set()
+
+    def watched(image, *more, **named):
+        seen.add((len(image) < 65_536, torch.backends.cudnn.enabled))
+        return sample(image, *more, **named)
+
+    monkeypatch.setattr(torch.nn.functional, "grid_sample", watched)
+    monkeypatch.setattr(flow, "torch_device", lambda *_: torch.device("meta"))
+    with pytest.raises(NotImplementedError, match="copy out of meta"):
+        next(estimator(batch_pairs=pairs, iterations=1).pairs(np.zeros((pairs + 1, 480, 720, 3), np.uint8)))
+    assert seen == {(by_cudnn, by_cudnn)}
