@@ -13,6 +13,7 @@ import logging
 import shutil
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -57,6 +58,8 @@ from faceloom.training.run_folder import CHECKPOINT_RECORD
 logger = logging.getLogger(__name__)
 
 RECORD = CHECKPOINT_RECORD
+INTERIM = "interim"
+"""A checkpoint with this fact only limits what a crash costs. The next one replaces it, and it pushes out no other."""
 _FORMAT = 1
 _METADATA = ".metadata"
 _READ_BYTES = 1 << 24
@@ -121,9 +124,9 @@ def latest_checkpoint(folder: Path) -> Checkpoint | None:
 class Checkpoints:
     """The checkpoints of a run in ``folder``, written and read by all ranks together.
 
-    Constructing it is a collective call, and so is every method except :meth:`due` and :meth:`poll`. All ranks must see
-    ``folder``, and nothing else may write to it. What earlier runs left incomplete is removed. After its ``with`` block, no
-    save is running, so the process group can be destroyed.
+    Constructing it is a collective call, and so is every method except :meth:`due`, :meth:`overdue` and :meth:`poll`. All
+    ranks must see ``folder``, and nothing else may write to it. What earlier runs left incomplete is removed. After its
+    ``with`` block, no save is running, so the process group can be destroyed.
 
     ``folder`` may be behind a URL. Each rank then writes its files to the scratch folder of its machine and uploads them,
     and the ranks of a machine read a checkpoint from a copy in the cache that ``copies`` returns.
@@ -139,6 +142,7 @@ class Checkpoints:
         self._pending: _Save | None = None
         self._failed: str | None = None
         self._loaded: Path | None = None
+        self._saved_at = time.monotonic()
         self._scratch: Scratch | None = None
         """Where files are written before they are uploaded."""
         self._agree(self._clean)
@@ -146,6 +150,10 @@ class Checkpoints:
     def due(self, step: int) -> bool:
         """Whether to save after step ``step``."""
         return step % self._config.every == 0
+
+    def overdue(self) -> bool:
+        """Whether it is time to save, by the clock of this rank. Clocks differ, so the ranks must agree before they save."""
+        return time.monotonic() - self._saved_at >= self._config.every_s
 
     def save(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> None:
         """Save ``tensors``, nested dictionaries whose leaves are tensors, after ``step`` steps.
@@ -168,6 +176,7 @@ class Checkpoints:
         self._pending.start()
         if not self._config.asynchronous:
             self.wait()
+        self._saved_at = time.monotonic()
 
     def poll(self) -> bool:
         """Whether a save is still running. Logs a save that failed. Cheap enough to call in every step."""
@@ -295,13 +304,16 @@ class Checkpoints:
             logger.warning("an old checkpoint could not be deleted: %s", error)
 
     def _purge(self) -> None:
-        whole: list[Path] = []
+        kept, replaced = 0, False
         for path in _steps(self._folder):
-            if len(whole) == self._config.keep:
+            whole = _whole(path)
+            interim = whole is not None and INTERIM in whole.facts
+            if kept == self._config.keep or (interim and replaced):
                 if path != self._loaded:
                     _discard(path, _temporary(path))
-            elif _is_whole(path):
-                whole.append(path)
+            elif whole is not None:
+                kept += not interim
+                replaced = True
 
     def _clean(self) -> None:
         if is_remote(self._folder):
@@ -423,12 +435,11 @@ def _check_fit(path: Path, stored: Mapping[str, Any], tensors: Mapping[str, Tens
             )
 
 
-def _is_whole(path: Path) -> bool:
+def _whole(path: Path) -> Checkpoint | None:
     try:
-        read_checkpoint(path)
+        return read_checkpoint(path)
     except UserError:
-        return False
-    return True
+        return None
 
 
 def _steps(folder: Path) -> list[Path]:

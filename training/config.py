@@ -234,6 +234,9 @@ class CheckpointConfig(Section):
 
     every: int = Field(200, ge=1)
     """Optimizer steps between checkpoints."""
+    every_s: float = Field(1800.0, gt=0, exclude_if=lambda seconds: seconds == 1800.0)
+    """Also save after a step that ends this many seconds or more after the last checkpoint. Such a checkpoint does not count
+    towards ``keep``, and the next one replaces it."""
     keep: int = Field(3, ge=2)
     """How many of the newest checkpoints are kept. At least 2, so that one is left if the disk damages the other."""
     asynchronous: bool = True
@@ -245,6 +248,8 @@ class MetricsConfig(Section):
 
     every: int = Field(10, ge=1)
     """Steps between reports. A report covers all steps since the last one. The last step of a stage is always reported."""
+    every_s: float = Field(60.0, gt=0, exclude_if=lambda seconds: seconds == 60.0)
+    """Also report as soon as the steps since the last report have taken this many seconds."""
     tensorboard: bool = True
     """Write event files for ``tensorboard --logdir RUN/tensorboard``."""
     wandb: str | None = None

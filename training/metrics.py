@@ -102,6 +102,7 @@ class Metrics:
         self._world, self._peak = world, peak
         self._stage, self._before, self._steps = "", 0, 0
         self._flops = self._tokens = 0
+        self._summary = ""
         self._file: TextIO | None = None
         self._unwritten = False
         self._tensorboard: Any = None
@@ -141,6 +142,7 @@ class Metrics:
         """
         self._stage, self._before, self._steps = name, before, steps
         self._flops, self._tokens = flops, tokens
+        self._summary = ""
         if self._file:
             self._display.begin(name, steps)
 
@@ -167,7 +169,14 @@ class Metrics:
         if self._peak is not None:
             values["speed/mfu"] = flops_per_s / self._peak
         self._write(step, values | dict(extra or {}))
-        self._display.progress(step - self._before, _summary(values))
+        self._summary = _summary(values)
+        self._display.progress(step - self._before, self._summary)
+
+    def advance(self, step: int, samples: int, batch: int) -> None:
+        """Show that ``step`` steps are done, and ``samples`` of the ``batch`` samples of the next. Nothing is recorded."""
+        if self._file:
+            details = (f"sample {samples + 1} of {batch}", self._summary)
+            self._display.progress(step - self._before, "; ".join(filter(None, details)))
 
     def log_validation(self, step: int, values: Mapping[str, float]) -> None:
         """Report what validation measured after ``step``, e.g. ``held_out`` and ``held_out/t0100``."""

@@ -1,5 +1,6 @@
-"""Combines the steps of all ranks for :mod:`faceloom.training.metrics`, and says whether any rank was asked to stop."""
+"""Combines the steps of all ranks for :mod:`faceloom.training.metrics`, and lets them agree when to stop and to save."""
 
+import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,11 +15,14 @@ from faceloom.training.stage import StepResult
 
 
 class Reporter:
-    """Reduces each step over the ranks. Reports every ``every`` steps, at the end of a stage and before a stop."""
+    """Reduces each step over the ranks. Reports after ``every`` steps or ``every_s`` seconds, and after the last step."""
 
-    def __init__(self, metrics: Metrics, every: int, world: World) -> None:
+    def __init__(self, metrics: Metrics, every: int, world: World, every_s: float = math.inf) -> None:
+        self.saving = False
+        """Whether any rank wanted to save after the last step."""
         self._metrics = metrics
         self._every = every
+        self._every_s = every_s
         self._world = world
         self._began = time.monotonic()
         self._waited_s = 0.0
@@ -40,20 +44,23 @@ class Reporter:
         yield
         self._began += time.monotonic() - began
 
-    def step(self, position: Position, result: StepResult, damaged: int, stop: bool, last: bool) -> bool:
+    def step(self, position: Position, result: StepResult, damaged: int, stop: bool, last: bool, save: bool = False) -> bool:
         """Add the step that led to ``position``. Returns whether any rank was asked to stop. A collective call.
 
-        ``damaged`` is the number of samples that this rank has replaced so far, ``last`` whether the stage ends here.
+        ``damaged`` is the number of samples that this rank has replaced so far, ``last`` whether the stage ends here, and
+        ``save`` whether this rank wants a checkpoint; :attr:`saving` then has the answer of all.
         """
         count = len(result.losses)
-        mine = [sum(result.losses), count, result.mean_weight * count, result.above_1 * count, damaged, float(stop)]
-        sums = torch.tensor(mine, dtype=torch.float64, device=self._world.device)
+        mine = [sum(result.losses), count, result.mean_weight * count, result.above_1 * count, damaged]
+        wishes = [stop, save, time.monotonic() - self._began >= self._every_s]
+        sums = torch.tensor([*mine, *wishes], dtype=torch.float64, device=self._world.device)
         dist.all_reduce(sums)
-        self._sums += sums[:4].cpu()
+        sums = sums.cpu()
+        self._sums += sums[:4]
         self._steps += 1
         self._loss_max = max(self._loss_max, sum(result.losses) / count)
-        stopping = bool(sums[5])
-        if last or stopping or position.stage_step % self._every == 0:
+        stopping, self.saving, late = map(bool, sums[5:])
+        if last or stopping or late or position.stage_step % self._every == 0:
             self._report(position, result, int(sums[4]))
         return stopping
 

@@ -6,6 +6,7 @@ same path.
 
 import copy
 import gc
+import itertools
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
@@ -27,7 +28,7 @@ from faceloom.training._left_out import LeftOut
 from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.checkpoint import Checkpoint, Checkpoints
+from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.estimates.flops import Flops, count_flops, forward_flops, peak_flops
@@ -163,7 +164,7 @@ class _Run:
         if checkpoint is not None:
             stage.load(self._checkpoints, checkpoint)
         validator = self._validator(stage, data, schedule, metrics, heartbeat)
-        reporter = Reporter(metrics, config.metrics.every, world)
+        reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
         with data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches:
             with reporter.paused():
                 if position.step == 0:
@@ -171,18 +172,21 @@ class _Run:
             stopping = False
             until = position.stage_step + 1 if self._job.rehearsal else at.steps
             while position.stage_step < until and not stopping:
-                watched = _watched(batches, reporter, heartbeat, position.step)
+                watched = self._watched(batches, reporter, metrics, heartbeat, position.step)
                 result = stage.step(watched, position.stage_step)
                 position = position.after_step(config.batch.size)
                 last = position.stage_step == at.steps
-                stopping = reporter.step(position, result, batches.replaced, stop.requested, last)
+                overdue = self._checkpoints.overdue()
+                stopping = reporter.step(position, result, batches.replaced, stop.requested, last, overdue)
                 with reporter.paused():
-                    if position.stage_step == until or stopping or self._checkpoints.due(position.step):
+                    due = position.stage_step == until or stopping or self._checkpoints.due(position.step)
+                    if due or reporter.saving:
                         heartbeat.beat(position.step, "saving", _SAVING_S)
                         facts = {
                             **position.facts(),
                             "data": _data_state(data, position),
                             "ema_updates": stage.ema_updates,
+                            **({} if due else {INTERIM: True}),
                         }
                         # Whoever resumes from a checkpoint must find the metrics of the steps before it.
                         self._upload()
@@ -193,6 +197,18 @@ class _Run:
         heartbeat.beat(position.step, "finishing the checkpoint", _SAVING_S)
         self._checkpoints.close()
         return position, stopping
+
+    def _watched(
+        self, batches: Batches, reporter: Reporter, metrics: Metrics, heartbeat: Heartbeat, step: int
+    ) -> Iterator[Prepared]:
+        """Yields the ``batches`` of a step, measures how long each one is waited for, and reports progress."""
+        for samples in itertools.count(0, self._config.batch.micro * self._world.world):
+            metrics.advance(step, samples, self._config.batch.size)
+            heartbeat.beat(step, "waiting for data")
+            with reporter.waiting():
+                batch = next(batches)
+            heartbeat.beat(step, "computing")
+            yield batch
 
     def _build_stage(
         self, position: Position, data: TrainingData, schedule: Mapping[str, Any], metrics: Metrics
@@ -280,16 +296,6 @@ class _Run:
             **self._left_out.record(),
             **({_rehearsal.MARK: True} if job.rehearsal else {}),
         }
-
-
-def _watched(batches: Batches, reporter: Reporter, heartbeat: Heartbeat, step: int) -> Iterator[Prepared]:
-    """Yields ``batches``, measures how long each one is waited for, and reports progress to ``heartbeat``."""
-    while True:
-        heartbeat.beat(step, "waiting for data")
-        with reporter.waiting():
-            batch = next(batches)
-        heartbeat.beat(step, "computing")
-        yield batch
 
 
 def _flops(model: PortraitModel, grid: tuple[int, int], guided: bool) -> Flops:
