@@ -28,6 +28,8 @@ class LoadConfig(Section):
     CPU."""
     siglip_model: str | None = None
     """Folder of SigLIP, for checkpoints that do not contain it."""
+    adapter: str | None = Field(None, min_length=1, exclude_if=lambda adapter: adapter is None)
+    """Folder or URL of an adapter that was trained on the checkpoint, from ``faceloom export --layout adapter``."""
 
 
 class AnimateConfig(Section):

@@ -88,7 +88,7 @@ class Studio:
             f"{made.frames} frames, {made.duration_s:.1f} s at {made.fps} fps, {made.width}×{made.height} px, "
             f"{'with' if made.sound else 'without'} audio; made in {duration(made.took_s)} with seed {made.seed}.{notes}"
         )
-        model = find_checkpoint(self._checkpoint, config.load.siglip_model)
+        model = find_checkpoint(self._checkpoint, config.load.siglip_model, config.load.adapter)
         if model.is_toy:
             told += f"\n\n**Note:** {model.described}."
         return str(made.side_by_side), str(made.out), told

@@ -107,7 +107,7 @@ class Maker:
         from faceloom.animation.loading import load_pipeline
 
         self._folder = folder
-        found = find_checkpoint(checkpoint, config.load.siglip_model)
+        found = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
         backend: BackendName = config.landmarks or found.trained_on.backend
         self._reader = FaceReader(backend, "faceloom app", found.extra_models)
         self._pipeline = load_pipeline(checkpoint, config.load)

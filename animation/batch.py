@@ -28,6 +28,7 @@ from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import pool_size, refuse_unreserved_gpu
 from faceloom.shards._format.storage import make_folder, remove_temporaries
+from faceloom.shards._reading.local_copy import local_model
 from faceloom.storage.overwriting import refuse_foreign
 
 LEASE = "driver.animate.json"
@@ -83,6 +84,11 @@ def plan_batch(checkpoint: Path, config: AnimateConfig, rows: list[Row], folder:
         deciding["load"][name] = deciding["load"][name] not in ("auto", False) and deciding["load"][name]
     if config.fps is not None and config.fps > find_checkpoint(checkpoint).trained_on.fps:
         deciding["interpolated"] = True  # the first release had the model make these frames, too
+    if adapter := config.load.adapter:
+        deciding["load"]["adapter"] = checkpoint_digest(Path(local_model(adapter)))
+        if "://" not in adapter:  # workers have another working directory
+            load = config.load.model_copy(update={"adapter": str(Path(adapter).absolute())})
+            config = config.model_copy(update={"load": load})
     run = {
         "faceloom": revisions.ANIMATION,
         "checkpoint": checkpoint_digest(checkpoint),

@@ -3,7 +3,7 @@
 import hashlib
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
 
@@ -17,7 +17,7 @@ from faceloom.shards.schema import FPS
 from faceloom.training.config import Layout, RenderConfig, TrainConfig
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
-from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
+from faceloom.training.run_folder import BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 from faceloom.weights.models import file_sha256
 
@@ -67,7 +67,7 @@ RELEASE = TrainedOn(
 """The published weights. How they were trained is not known; this is the input that their inference code gives them."""
 
 
-_FILES = ("*.json", "*/*.json", "*/*.safetensors")
+_FILES = ("*.json", "*/*.json", "*/*.safetensors", "adapter_model.safetensors")
 _LEAST_PARAMETERS = 100_000_000
 """A transformer with fewer parameters is a toy. The smallest CogVideoX has 1.7 billion, the demo's model less than one
 million."""
@@ -87,6 +87,8 @@ class Found:
     """``scheduler_config.json``, with the class from ``model_index.json`` if that names one."""
     parameters: int
     """Number of parameters of the transformer."""
+    adapter: Path | None = None
+    """Folder of an adapter to merge into the transformer. Loading checks that it was trained on these weights."""
 
     @property
     def extra_models(self) -> tuple[Path, ...]:
@@ -110,11 +112,14 @@ class Found:
         )
 
 
-def find_checkpoint(checkpoint: str | Path, siglip_model: str | None = None) -> Found:
+def find_checkpoint(
+    checkpoint: str | Path, siglip_model: str | None = None, adapter: str | Path | None = None
+) -> Found:
     """Find the parts of ``checkpoint``, which is a folder, a URL or the id of a pipeline in the local Hugging Face cache.
 
-    ``siglip_model`` replaces the folder ``siglip*`` beside the other parts. Raises :class:`UserError` that says what is
-    missing, or what the folder is instead, and what to do.
+    ``siglip_model`` replaces the folder ``siglip*`` beside the other parts. With ``adapter``, a folder or URL, the model
+    takes the landmarks that the adapter was trained on. Raises :class:`UserError` that says what is missing, or what a folder
+    is instead, and what to do.
     """
     folder = _folder(checkpoint)
     record = folder / EXPORT_RECORD
@@ -136,7 +141,8 @@ def find_checkpoint(checkpoint: str | Path, siglip_model: str | None = None) -> 
     if trained_on.face_tokens == "siglip":
         beside = sorted(path.parent for path in folder.glob(f"siglip*/{CONFIG}"))
         siglip = siglip_model or (str(beside[0]) if beside else SIGLIP)
-    return Found(folder, trained_on, guider, vae, siglip, scheduler, parameters)
+    found = Found(folder, trained_on, guider, vae, siglip, scheduler, parameters)
+    return found if adapter is None else _with_adapter(found, adapter)
 
 
 def checkpoint_digest(folder: Path) -> str:
@@ -157,6 +163,22 @@ def check_steps(steps: int, schedule: Mapping[str, Any]) -> None:
 REMEDY = "export it again with `faceloom export`, or download it again"
 
 
+def _with_adapter(found: Found, adapter: str | Path) -> Found:
+    folder = Path(local_model(str(adapter)))
+    if not _is_adapter(folder):
+        raise UserError(
+            f"{adapter} is not an adapter of Faceloom; give a folder that `faceloom export --layout adapter` wrote"
+        )
+    base, adapted = found.trained_on, _read_record(folder / EXPORT_RECORD)
+    # These must fit the parts that were found, also for a wrong base, which only loading refuses.
+    trained_on = replace(adapted, codec=base.codec, face_tokens=base.face_tokens, shrink=base.shrink)
+    return replace(found, trained_on=trained_on, adapter=folder)
+
+
+def _is_adapter(folder: Path) -> bool:
+    return (folder / EXPORT_RECORD).is_file() and BASE in read_json(folder / EXPORT_RECORD)
+
+
 def _folder(checkpoint: str | Path) -> Path:
     checkpoint = local_model(str(checkpoint))
     path = Path(checkpoint)
@@ -169,6 +191,10 @@ def _folder(checkpoint: str | Path) -> Path:
         raise UserError(
             f"{path} is a checkpoint of a training run; export it with `faceloom export {path} --layout diffusers --out "
             "DIR`, then use DIR as the checkpoint"
+        )
+    if _is_adapter(path):
+        raise UserError(
+            f"{path} is an adapter; give it as --adapter, and the model that it was trained on as --checkpoint"
         )
     transformer = find_part(str(checkpoint), "transformer")
     if transformer is not None:

@@ -17,10 +17,14 @@ from faceloom.errors import UserError
 from faceloom.host.device import torch_device
 from faceloom.host.machine import memory_bytes
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.training.config import CodecConfig, ModelConfig
+from faceloom.training._lora.base import check_base
+from faceloom.training._lora.files import read_adapter
+from faceloom.training._lora.layers import merge_adapter
+from faceloom.training.config import CodecConfig, ModelConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
 from faceloom.training.networks.model import PortraitModel, build_model
 from faceloom.training.networks.pretrained import CONFIG, read_json
+from faceloom.training.run_folder import BASE, EXPORT_RECORD
 
 if TYPE_CHECKING:
     from faceloom.animation.pipeline import PortraitAnimationPipeline
@@ -36,7 +40,7 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
     from faceloom.animation.pipeline import PortraitAnimationPipeline
 
     check_device(config)
-    plan = plan_loading(find_checkpoint(checkpoint, config.siglip_model), config, gpu_share)
+    plan = plan_loading(find_checkpoint(checkpoint, config.siglip_model, config.adapter), config, gpu_share)
     with telling_remedy(plan):
         pipeline = PortraitAnimationPipeline.from_pretrained(
             checkpoint,
@@ -44,6 +48,7 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
             device="cpu" if plan.offload else config.device,
             dtype=torch.bfloat16 if plan.offload else None,
             siglip_model=config.siglip_model,
+            adapter=config.adapter,
         )
         if plan.offload == "blocks":
             _offload_blocks(pipeline)
@@ -86,17 +91,33 @@ def check_device(config: LoadConfig) -> None:
 
 
 def load_model(found: Found, dtype: torch.dtype) -> PortraitModel:
-    """Load transformer, face projector and guider in evaluation mode. Raises :class:`UserError` if they do not match."""
+    """Load transformer, face projector and guider in evaluation mode. Raises :class:`UserError` if they do not match.
+
+    An adapter is merged in float32, as ``faceloom export`` does it, and is refused if it was trained on other weights.
+    """
+    model = _load_base(found) if found.adapter is None else _load_adapted(found, found.adapter)
+    return model.to(dtype).eval().requires_grad_(False)
+
+
+def _load_adapted(found: Found, adapter: Path) -> PortraitModel:
+    record, weights = read_json(adapter / EXPORT_RECORD), read_adapter(adapter)
+    config = TrainConfig.model_validate(record["config"])
+    check_base(found.folder, record[BASE], config.model.init, adapter)
+    model = _load_base(found)
+    merge_adapter(model, config.lora, weights, str(adapter))
+    return model
+
+
+def _load_base(found: Found) -> PortraitModel:
     config = read_json(found.folder / "transformer" / CONFIG)
     grid = (config.get("sample_height", 60), config.get("sample_width", 90))
     init = ModelConfig(init=str(found.folder), guider=str(found.guider))
     try:
-        model = build_model(
+        return build_model(
             init, CodecConfig(codec=found.trained_on.codec, vae_model=str(found.folder)), grid, guider=True
         )
     except UserError as error:
         raise UserError(f"{found.folder} cannot be loaded: {reason(error)}; {REMEDY}") from None
-    return model.to(dtype).eval().requires_grad_(False)
 
 
 def load_picture_vae(found: Found, dtype: torch.dtype) -> Any:

@@ -75,17 +75,19 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         device: Device = "auto",
         dtype: torch.dtype | None = None,
         siglip_model: str | None = None,
+        adapter: str | Path | None = None,
     ) -> Self:
         """Load the pipeline of ``checkpoint``: SkyReels-A1's release, or what ``faceloom export`` wrote in either layout.
 
         ``dtype`` is that of transformer, projector, guider and VAE: by default bfloat16 on a GPU and float32 on the CPU.
         SigLIP always runs in float32, as in curation. ``siglip_model`` is needed if neither the checkpoint nor the local
-        Hugging Face cache contains SigLIP. Raises :class:`UserError` that says what is missing and where to get it.
+        Hugging Face cache contains SigLIP. ``adapter`` is the export of an adapter that was trained on ``checkpoint``.
+        Raises :class:`UserError` that says what is missing and where to get it.
         """
         target = torch_device(device, "device")
         if dtype is None:
             dtype = torch.bfloat16 if target.type == "cuda" else torch.float32
-        found = find_checkpoint(checkpoint, siglip_model)
+        found = find_checkpoint(checkpoint, siglip_model, adapter)
         model = load_model(found, dtype)
         assert model.guider is not None
         pipeline = cls(

@@ -35,7 +35,7 @@ class PairAnimator:
         torch.set_num_threads(config.batch.threads)
         self._config = config
         self._folder = Path(folder)
-        found = find_checkpoint(checkpoint, config.load.siglip_model)
+        found = find_checkpoint(checkpoint, config.load.siglip_model, config.load.adapter)
         backend = config.landmarks or found.trained_on.backend
         # The model takes long to load, so a missing file is reported first.
         self._reader = FaceReader(backend, "faceloom animate", found.extra_models)

@@ -10,7 +10,9 @@ raised.
 - RAFT: ``FlowEstimator``, with 4 and 16 frame pairs per batch.
 - VAE encodes: ``VaeCodec`` in bfloat16, whole and tiled.
 - step of stage: one step of each stage of ``--config skyreels_a1`` in bfloat16, compiled, with activation checkpointing;
-  ``joint`` with FSDP2 on one rank.
+  ``joint`` with FSDP2 on one rank. ``lora`` is the stage of ``--config lora``.
+- adapter, merged: steps of ``lora``, which must lower the loss and leave the base as it was. The merged model must then
+  predict what the adapted one does.
 - train and resume: all of ``faceloom train`` with FSDP2, resumed from its first checkpoint. It must leave no model on the
   GPU.
 - checkpoint of the last GPU: a synchronous save while that GPU is busy, compared with what is loaded. Most telling with
@@ -22,8 +24,8 @@ Columns:
 - first s, then s: the first call, including compilation, and later ones.
 - GiB, planned GiB: peak tensor memory, and what ``faceloom train --plan`` or ``faceloom animate`` expects.
 - MFU: the model's operations per second, as a share of the GPU's peak.
-- difference: the largest difference from float32 on the CPU, on a small image; for resuming, from the uninterrupted run.
-  More than 0.01 fails.
+- difference: the largest difference from float32 on the CPU, on a small image; for resuming, from the uninterrupted run;
+  for merging, from the adapter's effect. More than 0.01 fails.
 """
 
 import argparse
@@ -70,6 +72,8 @@ PATHS = (
     Attempt("step of stage motion", "bench.gpu_paths.stages", "motion"),
     Attempt("step of stage identity", "bench.gpu_paths.stages", "identity"),
     Attempt("step of stage joint", "bench.gpu_paths.stages", "joint"),
+    Attempt("step of stage lora", "bench.gpu_paths.stages", "lora"),
+    Attempt("adapter, merged", "bench.gpu_paths.adapter"),
     Attempt("train and resume", "bench.gpu_paths.run"),
     Attempt("checkpoint of the last GPU", "bench.gpu_paths.checkpoint"),
     Attempt("animate, offloading networks", "bench.gpu_paths.animate", "networks"),

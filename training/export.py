@@ -2,16 +2,18 @@
 
 ``release`` is what the code of SkyReels-A1 loads, with the face projector among the transformer's tensors and the whole
 guider in ``pose_guider/``. ``diffusers`` has a stock ``CogVideoXTransformer3DModel``, with ``face_projector/`` and
-``guider/`` beside it. Both are float32, and ``model.init`` accepts both.
+``guider/`` beside it. Both are float32, and ``model.init`` accepts both. If the run trained an adapter, both have it merged
+into the weights, and ``adapter`` holds it alone.
 """
 
 import contextlib
 import json
 import os
 import secrets
+import shlex
 import shutil
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -34,19 +36,23 @@ from faceloom.shards._reading.local_copy import local_folder, local_model
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import is_remote, location
+from faceloom.training._lora.base import check_base, find_base
+from faceloom.training._lora.files import read_adapter, write_adapter
+from faceloom.training._lora.layers import merge_adapter
+from faceloom.training._model_tensors import model_tensors
 from faceloom.training.checkpoint import Checkpoint, latest_checkpoint, read_checkpoint
 from faceloom.training.config import ModelConfig, TrainConfig
 from faceloom.training.encoding.vae import load_vae
-from faceloom.training.networks.convert import from_release, to_release
+from faceloom.training.networks.convert import to_release
 from faceloom.training.networks.guider import LandmarkGuider, PixelsGuider
 from faceloom.training.networks.model import PortraitModel, build_model, guider_source, load_schedule_config
-from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, Weights, find_part
+from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, find_part
 from faceloom.training.release_drawings import drawings_note
 from faceloom.training.release_parts import copy_siglip, siglip_remedy, write_text_parts
-from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD, read_record
+from faceloom.training.run_folder import BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD, read_record
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 
-Layout = Literal["release", "diffusers"]
+Layout = Literal["release", "diffusers", "adapter"]
 
 RECORD = EXPORT_RECORD
 """Describes the export: step, configuration, and whether it holds the moving average. ``drawings`` says how the landmarks
@@ -81,8 +87,9 @@ def export(checkpoint: Path, layout: Layout, out: Path, *, ema: bool = False, ve
     """Write the model of ``checkpoint`` (``RUN/checkpoints/step-NNNNNNNN``) to ``out``, completely or not at all.
 
     ``ema`` exports the moving average of the trained parameters. ``verify`` reads everything back before the folder gets its
-    name. Raises :class:`UserError` for a checkpoint that is not whole, for a folder ``out`` that is not empty, and for a
-    layout that cannot hold the model. Raises :class:`CheckFailed` if the files differ from the model when they are read back.
+    name. Raises :class:`UserError` for a checkpoint that is not whole, for a folder ``out`` that is not empty, for a layout
+    that cannot hold the model, and if an adapter is to be merged into a base that has changed. Raises :class:`CheckFailed` if
+    the files differ from the model when they are read back.
     """
     if is_remote(checkpoint):
         checkpoint = _fetched(checkpoint)
@@ -95,21 +102,45 @@ def export(checkpoint: Path, layout: Layout, out: Path, *, ema: bool = False, ve
             f"{checkpoint} was trained with the codec {config.codec.codec}, whose guider stands in for the release's VAE "
             "encoder; export it with --layout diffusers"
         )
+    if layout == "adapter" and not config.lora.rank:
+        raise UserError(f"{checkpoint} holds no adapter, because lora.rank was 0; export it with --layout diffusers")
     if out.exists() and (not out.is_dir() or any(out.iterdir())):
         raise UserError(f"{out} already exists and is not an empty folder; choose another --out")
     weights = trained_weights(read, ema=ema)
-    model = build_model(config.model, config.codec, config.data.grid, guider=True)
-    _overwrite(model, weights, read)
+    trained = sum(weight.numel() for weight in weights.values())
+    record: dict[str, Any] = {"faceloom": faceloom.__version__, "layout": layout, "step": read.step, "ema": ema}
+    record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
+    if layout == "adapter":
+        with _whole_folder(out) as folder:
+            write_adapter(folder, config.lora, weights)
+            _write_json(folder / RECORD, record | {BASE: read_record(run)["deciding"][BASE]})
+            verified = _compare(read_adapter(folder).items(), weights) if verify else None
+        use = shlex.join(["faceloom", "animate", "--checkpoint", config.model.init, "--adapter", str(out)])
+        return Export(out, read.step, trained, trained, seen, (f"use it with its base: {use} …",), verified)
 
+    if config.lora.rank:
+        check_base(find_base(config), read_record(run)["deciding"][BASE], config.model.init, checkpoint)
+    model = build_model(config.model, config.codec, config.data.grid, guider=True)
+    if config.lora.rank:
+        merge_adapter(model, config.lora, weights, str(checkpoint))
+    else:
+        _overwrite(model, weights, read)
+    with _whole_folder(out) as folder:
+        _write(folder, layout, model, config)
+        notes = _release_notes(folder, out, config, run, seen) if layout == "release" else ()
+        _write_json(folder / RECORD, record)
+        verified = _verify(folder, model, config) if verify else None
+    parameters = sum(parameter.numel() for parameter in model.parameters())
+    return Export(out, read.step, parameters, trained, seen, notes, verified)
+
+
+@contextlib.contextmanager
+def _whole_folder(out: Path) -> Iterator[Path]:
+    """A folder to write to, which becomes ``out`` if the block succeeds. Raises :class:`UserError` if writing fails."""
     unfinished = out.absolute().with_name(f".{out.name}.{secrets.token_hex(4)}.faceloom-tmp")
     try:
         make_folder(unfinished)
-        _write(unfinished, layout, model, config)
-        notes = _release_notes(unfinished, out, config, run, seen) if layout == "release" else ()
-        record: dict[str, Any] = {"faceloom": faceloom.__version__, "layout": layout, "step": read.step, "ema": ema}
-        record |= {"drawings": drawings, "fps": FPS, "config": config.model_dump(mode="json")}
-        _write_json(unfinished / RECORD, record)
-        verified = _verify(unfinished, model, config) if verify else None
+        yield unfinished
         _flush(unfinished)
         move_folder(unfinished, out.absolute())
     except (OSError, SafetensorError) as error:
@@ -117,15 +148,6 @@ def export(checkpoint: Path, layout: Layout, out: Path, *, ema: bool = False, ve
         raise UserError(f"cannot write {out}: {reason}; choose another --out, or free some space") from None
     finally:
         shutil.rmtree(unfinished, ignore_errors=True)
-    return Export(
-        path=out,
-        step=read.step,
-        parameters=sum(parameter.numel() for parameter in model.parameters()),
-        trained=sum(weight.numel() for weight in weights.values()),
-        drawings=seen,
-        notes=notes,
-        verified=verified,
-    )
 
 
 def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
@@ -286,18 +308,22 @@ def _copy_vae(model: str, folder: Path) -> None:
         shutil.copy(file, folder / file.name)
 
 
-def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
-    """Compare ``folder`` with ``model``. Returns what was compared. Raises :class:`CheckFailed` if they differ."""
-    expected = dict(model.state_dict())
-    count = len(expected)
-    for name, tensor in _stored(folder):
+def _compare(stored: Iterable[tuple[str, Tensor]], written: Mapping[str, Tensor]) -> str:
+    """Says that ``stored`` are the tensors that were ``written``, or raises :class:`CheckFailed`."""
+    expected = dict(written)
+    for name, tensor in stored:
         if name not in expected or not torch.equal(expected.pop(name), tensor):
             raise CheckFailed(
                 f"{name} differs from what was written when it is read back; check the disk, and export again"
             )
     if expected:
         raise CheckFailed(f"{min(expected)} was not written (and {len(expected) - 1} more)")
-    compared = f"{count} tensors are identical to those in memory"
+    return f"{len(written)} tensors are identical to those in memory"
+
+
+def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
+    """Compare ``folder`` with ``model``. Returns what was compared. Raises :class:`CheckFailed` if they differ."""
+    compared = _compare(model_tensors(folder), model.state_dict())
     if sum(parameter.numel() for parameter in model.parameters()) > _SMALL:
         return f"{compared}; the model is too large to run it here"
     source = config.model.model_copy(update={"init": str(folder), "guider": None})
@@ -308,19 +334,6 @@ def _verify(folder: Path, model: PortraitModel, config: TrainConfig) -> str:
     if difference != 0:
         raise CheckFailed(f"the reloaded model predicts other velocities; they differ by up to {difference:.3g}")
     return f"{compared}; the reloaded model predicts the same velocities (max|Δ| = 0)"
-
-
-def _stored(folder: Path) -> Iterator[tuple[str, Tensor]]:
-    """Every tensor of an export, under its name in :class:`PortraitModel`. The autoencoder's decoder is left out."""
-    projector = folder / "face_projector"
-    for name, tensor in Weights(folder / "transformer"):
-        yield from_release(name), tensor
-    if projector.is_dir():
-        for name, tensor in Weights(projector):
-            yield f"face.{name}", tensor
-    for name, tensor in Weights(folder / ("guider" if projector.is_dir() else "pose_guider")):
-        if not name.startswith("decoder."):
-            yield f"guider.{name}", tensor
 
 
 def _any_inputs(model: PortraitModel) -> dict[str, Tensor]:

@@ -44,7 +44,9 @@ class Reporter:
         yield
         self._began += time.monotonic() - began
 
-    def step(self, position: Position, result: StepResult, damaged: int, stop: bool, last: bool, save: bool = False) -> bool:
+    def step(
+        self, position: Position, result: StepResult, damaged: int, stop: bool, last: bool, save: bool = False
+    ) -> bool:
         """Add the step that led to ``position``. Returns whether any rank was asked to stop. A collective call.
 
         ``damaged`` is the number of samples that this rank has replaced so far, ``last`` whether the stage ends here, and

@@ -25,6 +25,7 @@ from faceloom.shards.loader import resume
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training import _rehearsal
 from faceloom.training._left_out import LeftOut
+from faceloom.training._lora.base import base_digest, find_base, other_drawings_note
 from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
@@ -44,7 +45,7 @@ from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.ranks.stop import Stop
 from faceloom.training.release_drawings import drawings_note
 from faceloom.training.report import Reporter
-from faceloom.training.run_folder import CHECKPOINTS, HEARTBEATS, claim
+from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, claim
 from faceloom.training.stage import Stage, check_patterns
 from faceloom.training.uploads import growing_files
 from faceloom.training.validation import Validation
@@ -84,6 +85,7 @@ class _Run:
         self._world = world
         # One rank decides, since a reviewer may drop a clip while the ranks start.
         self._left_out = _on_first_rank(world, partial(LeftOut.of, job))
+        self._base = find_base(job.config) if job.config.lora.rank else None
         data = self._check_stages()
         self._config = job.config.model_copy(update={"data": data.recipe.data})
         self._digest, self._drawings = data.plan.digest, data.drawings
@@ -124,10 +126,8 @@ class _Run:
                     metrics.say(note)
             if self._left_out.note is not None and position.step < steps:
                 metrics.say(self._left_out.note)
-            if position.step == 0 and config.codec.codec == "vae":
-                note = drawings_note({**self._drawings, "layout": config.data.layout})
-                if note is not None:
-                    metrics.say(f"note: {note}")
+            if position.step == 0 and (note := self._drawings_note()):
+                metrics.say(f"note: {note}")
             if position.step == steps:
                 metrics.say(f"nothing to do: all {steps} steps of {out} are done")
             while position.step < steps:
@@ -147,7 +147,15 @@ class _Run:
             elif checkpoint is not None:
                 last = shlex.quote(str(checkpoint.path))
                 metrics.say(f"to make a model of it: faceloom export {last} --layout diffusers --out model")
+                if config.lora.rank:
+                    metrics.say(f"or the adapter alone: faceloom export {last} --layout adapter --out adapter")
         return True
+
+    def _drawings_note(self) -> str | None:
+        drawings = {**self._drawings, "layout": self._config.data.layout}
+        if self._base is not None:
+            return other_drawings_note(self._base, drawings)
+        return drawings_note(drawings) if self._config.codec.codec == "vae" else None
 
     def _take_stage(
         self, position: Position, checkpoint: Checkpoint | None, metrics: Metrics, heartbeat: Heartbeat, stop: Stop
@@ -287,9 +295,10 @@ class _Run:
     def _record(self) -> dict[str, Any]:
         """The record that :func:`faceloom.training.run_folder.claim` takes."""
         job, config = self._job, self._config
+        base = {} if self._base is None else {BASE: base_digest(self._base)}
         return {
             "config": config.model_dump(mode="json"),
-            "deciding": {**config.deciding, "samples": self._digest},
+            "deciding": {**config.deciding, "samples": self._digest, **base},
             "drawings": self._drawings,
             "data": [str(root.absolute()) for root in job.data],
             "held_out": None if job.held_out is None else str(job.held_out.absolute()),

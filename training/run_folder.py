@@ -28,6 +28,8 @@ METRICS = "metrics.jsonl"
 CHECKPOINT_RECORD = "checkpoint.json"
 EXPORT_RECORD = "faceloom.json"
 """The records of a checkpoint and of an export are named here, where they can be looked for without importing torch."""
+BASE = "base_weights"
+"""Key of the digest of an adapter's base: in ``deciding`` of its run, and in the record of its export."""
 
 
 def refuse_second_start(out: Path) -> None:

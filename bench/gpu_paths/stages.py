@@ -8,10 +8,11 @@ from pathlib import Path
 import torch
 
 from bench.gpu_paths.finding import Finding, compare, measure, share_of_peak
-from bench.gpu_paths.sizes import SIZES, SMALL_GRID
+from bench.gpu_paths.sizes import SIZES, SMALL_GRID, Size
 from bench.gpu_paths.vae import save_vae
 from faceloom import config
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
+from faceloom.training._lora.layers import add_adapter
 from faceloom.training.batches.prepared import Prepared
 from faceloom.training.batches.randomness import Chances, Shapes, draw
 from faceloom.training.config import TrainConfig
@@ -19,19 +20,16 @@ from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding.latents import CELL, CHANNELS
 from faceloom.training.estimates.plan import plan
 from faceloom.training.networks.guider import latent_scale
-from faceloom.training.networks.model import build_model, load_schedule_config
+from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.stage import Stage
 
 
 def attempt(found: Finding, device: str, name: str) -> None:
-    """Steps of the stage ``name`` of the packaged configuration; in float32 on a small grid, the first one is compared."""
+    """Steps of the stage ``name`` of a packaged configuration; in float32 on a small grid, the first one is compared."""
     size = SIZES[found.size]
     with tempfile.TemporaryDirectory() as folder:
-        vae = save_vae(Path(folder), size, device)
-        quick = settings(
-            {"codec": {"codec": "vae", "vae_model": vae}, "model": {"init": "scratch", "scratch": size.scratch}}
-        )
+        quick = settings("lora" if name == "lora" else "skyreels_a1", size, save_vae(Path(folder), size, device))
         number = [stage.name for stage in quick.stages].index(name)
         world = start(quick.parallel)
         try:
@@ -56,18 +54,25 @@ def attempt(found: Finding, device: str, name: str) -> None:
             found.mfu = share_of_peak(planned.sample_flops, found.seconds, device)
 
 
-def settings(changes: dict[str, object]) -> TrainConfig:
-    """The packaged configuration with ``changes``, and one sample per step."""
-    packaged = config.load(TrainConfig, "skyreels_a1").model_dump()
+def settings(name: str, size: Size, vae: str) -> TrainConfig:
+    """The packaged configuration ``name`` with random weights of ``size``, the VAE in ``vae``, and one sample per step."""
+    packaged = config.load(TrainConfig, name).model_dump()
+    changes = {"codec": {"codec": "vae", "vae_model": vae}, "model": {"init": "scratch", "scratch": size.scratch}}
     return TrainConfig.model_validate({**packaged, "batch": {"size": 1, "micro": 1}, **changes})
 
 
-def stage_of(settings: TrainConfig, number: int, grid: tuple[int, int], world: World) -> Stage:
-    """The stage, with a model that reads landmarks as the first stage leaves it. Else the guider would get no gradient."""
+def model_of(settings: TrainConfig, number: int, grid: tuple[int, int]) -> PortraitModel:
+    """A model that reads landmarks, as the first stage leaves it. Else the guider would get no gradient."""
     guided = any(stage.landmarks == "rendered" for stage in settings.stages[: number + 1])
     model = build_model(settings.model, settings.codec, grid, guider=guided)
     landmarks = model.transformer.patch_embed.proj.weight[:, CHANNELS : 2 * CHANNELS]
     torch.nn.init.normal_(landmarks.data, std=0.02, generator=torch.Generator().manual_seed(0))
+    return model
+
+
+def stage_of(settings: TrainConfig, number: int, grid: tuple[int, int], world: World) -> Stage:
+    """The stage with that model, and with an adapter if ``settings`` have one."""
+    model = add_adapter(model_of(settings, number, grid), settings.lora, settings.model.seed)
     return Stage(
         settings, number, model, NoiseSchedule(load_schedule_config(settings.model), world.device), None, world
     )

@@ -1,5 +1,6 @@
 """``faceloom animate`` and ``faceloom app``."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -24,6 +25,12 @@ commands = typer.Typer()
 Checkpoint = Annotated[
     str,
     typer.Option(metavar="DIR", help="Folder or URL of what `faceloom export` wrote, or of the SkyReels-A1 release."),
+]
+Adapter = Annotated[
+    str | None,
+    typer.Option(
+        metavar="DIR", help="Folder or URL of an adapter for the checkpoint, from `faceloom export --layout adapter`."
+    ),
 ]
 
 
@@ -108,6 +115,7 @@ def animate(
     address: RayAddress = None,
     log_file: LogFile = None,
     as_json: AsJson = False,
+    adapter: Adapter = None,
 ) -> None:
     """Animate a portrait with the motion of a driving video. With --batch, animate many pairs; exit 1 if one fails."""
     from faceloom.animation.animate_config import AnimateConfig
@@ -115,7 +123,7 @@ def animate(
     given: dict[str, Any] = {"steps": steps, "guidance": guidance, "seed": seed, "fps": fps, "portrait.stitch": stitch}
     given |= {"load.device": device, "load.offload": offload, "load.tiling": tiling}
     flags = [f"{key}={value}" for key, value in given.items() if value is not None]
-    settings = config.load(AnimateConfig, source, [*(overrides or ()), *flags])
+    settings = config.load(AnimateConfig, source, [*(overrides or ()), *flags, *_adapter_setting(adapter)])
     if batch is not None:
         if portrait or driving or side_by_side:
             raise UserError("--batch takes its pairs from a table; leave out --portrait, --driving and --side-by-side")
@@ -131,7 +139,7 @@ def animate(
     from faceloom.animation.loading import check_device, load_pipeline, plan_loading
     from faceloom.landmarks.face_reader import FaceReader
 
-    found = find_checkpoint(checkpoint, settings.load.siglip_model)
+    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     check_steps(settings.steps, found.scheduler)
     check_device(settings.load)
     # With --json, standard output has only the answer.
@@ -150,7 +158,10 @@ def animate(
             console.print(told, highlight=False, soft_wrap=True)
         made = animate_pair(prepared, load_pipeline(checkpoint, settings.load), settings, report)
     if as_json:
-        print_json(as_dict(made, checkpoint, checkpoint_digest(found.folder)) | {"toy_model": found.is_toy})
+        answer = as_dict(made, checkpoint, checkpoint_digest(found.folder)) | {"toy_model": found.is_toy}
+        if found.adapter is not None:
+            answer |= {"adapter": settings.load.adapter, "adapter_digest": checkpoint_digest(found.adapter)}
+        print_json(answer)
     else:
         console.print(as_line(made), highlight=False, soft_wrap=True)
         if found.is_toy:
@@ -180,7 +191,7 @@ def _animate_batch(
         table, settings.seed, lambda note: console.print(f"note: {note}", highlight=False, soft_wrap=True)
     )
     refuse_absent(rows, table)
-    found = find_checkpoint(checkpoint, settings.load.siglip_model)
+    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     _tell_of_idle_tiling(console, found, settings)
     plan = plan_batch(found.folder, settings, rows, out)
     if "://" in checkpoint:
@@ -209,6 +220,11 @@ def _animate_batch(
         raise typer.Exit(1)
 
 
+def _adapter_setting(adapter: str | None) -> list[str]:
+    # Quoted, because YAML would read a folder named 500 as a number.
+    return [] if adapter is None else [f"load.adapter={json.dumps(adapter, ensure_ascii=False)}"]
+
+
 def _tell_of_idle_tiling(console: "Console", found: "Found", settings: "AnimateConfig") -> None:
     if settings.load.tiling is True and found.vae is None:
         console.print("note: --tiling has no effect: this model has no VAE", soft_wrap=True)
@@ -223,6 +239,7 @@ def serve_app(
     port: Annotated[int, typer.Option(min=1, max=65535, help="Port to listen on.")] = 7860,
     source: ConfigSource = None,
     overrides: Overrides = None,
+    adapter: Adapter = None,
 ) -> None:
     """Serve a web page to animate uploaded portraits with uploaded driving videos, until Ctrl-C."""
     import signal
@@ -234,8 +251,8 @@ def serve_app(
     from faceloom.animation.checkpoint import check_steps, find_checkpoint
     from faceloom.landmarks.landmarker import landmarker_file
 
-    settings = config.load(AnimateConfig, source, overrides or ())
-    found = find_checkpoint(checkpoint, settings.load.siglip_model)
+    settings = config.load(AnimateConfig, source, [*(overrides or ()), *_adapter_setting(adapter)])
+    found = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     check_steps(settings.steps, found.scheduler)
     landmarker_file("faceloom app")  # a missing model is fetched or reported before the first upload
     # Make SIGTERM delete uploads, as Ctrl-C does.

@@ -69,6 +69,7 @@ def train(
 ) -> None:
     """Train the portrait model on datasets with latents, stage by stage, in one process or in several.
 
+    With --config lora, fine-tune a trained model with an adapter, for which one GPU is enough.
     Under torchrun, each process is one rank.
     On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it ends without saving.
     """
@@ -118,8 +119,11 @@ def export(
         Path, typer.Argument(metavar="CKPT", parser=location, help="A checkpoint of a run: RUN/checkpoints/step-N.")
     ],
     layout: Annotated[
-        Literal["release", "diffusers"],
-        typer.Option(help="release: for SkyReels-A1's code. diffusers: a stock transformer, other parts next to it."),
+        Literal["release", "diffusers", "adapter"],
+        typer.Option(
+            help="release: for SkyReels-A1's code. diffusers: a stock transformer, other parts next to it. "
+            "adapter: only the adapter of --config lora, which the other two merge into the weights."
+        ),
     ],
     out: Annotated[
         Path,
@@ -130,7 +134,7 @@ def export(
         bool, typer.Option("--verify", help="Read the files back and compare them before the folder gets its name.")
     ] = False,
 ) -> None:
-    """Write a run's model to a folder that other programs can load and `model.init` accepts."""
+    """Write a run's model to a folder that other programs can load and `model.init` accepts, or write its adapter."""
     from faceloom.training.export import export as write_export
 
     made = write_export(checkpoint, layout, out, ema=ema, verify=verified)

@@ -40,7 +40,7 @@ def test_one_that_hangs_leaves_time_for_the_next_and_what_is_left_out_is_told(mo
 
 
 def test_stages_are_those_of_the_packaged_configuration():
-    stages = [stage.name for stage in config.load(TrainConfig, "skyreels_a1").stages]
+    stages = [stage.name for name in ("skyreels_a1", "lora") for stage in config.load(TrainConfig, name).stages]
     assert [each.argument for each in gpu.PATHS if each.module.endswith("stages")] == stages
 
 
@@ -52,6 +52,12 @@ def test_a_path_finds_its_time_and_that_the_cpu_agrees_with_itself(path):
     assert finding.seconds > 0
     assert finding.difference < 1e-6
     assert finding.compared_with == "CPU"
+
+
+def test_a_merged_adapter_is_compared_with_the_one_that_was_trained():
+    finding = Attempt("adapter", "bench.gpu_paths.adapter").finding()
+    importlib.import_module("bench.gpu_paths.adapter").attempt(finding, "cpu", "")
+    assert finding.difference < 1e-3
 
 
 def test_the_checkpoint_of_a_busy_device_is_compared_with_what_was_saved():

@@ -1,0 +1,220 @@
+"""An adapter on a tiny model: trained, stopped, on two ranks, exported alone and merged; and what is refused."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import peft
+import pytest
+import torch
+from diffusers import CogVideoXTransformer3DModel
+from safetensors.torch import load_file
+
+from faceloom.animation.animate_config import AnimateConfig
+from faceloom.animation.batch import plan_batch
+from faceloom.animation.checkpoint import find_checkpoint
+from faceloom.animation.loading import load_model
+from faceloom.config import load
+from faceloom.errors import UserError
+from faceloom.training._lora.base import base_digest, find_base, other_drawings_note
+from faceloom.training.config import TrainConfig
+from faceloom.training.export import export
+from faceloom.training.job import Job
+from faceloom.training.run import train
+from faceloom.training.stage import Stage
+from tests.animation.exports import save_export, save_release_again
+from tests.training import test_run as runs
+from tests.training.datasets import add_latents, write_base
+from tests.training.tiny import WEIGHTS, edit_weights, into_shards, save_base, save_release
+
+TINY = (
+    *("codec.codec=pixels", "data.shrink=15", "data.face_tokens=patches", "data.prefetch_mib=16", "dtype=fp32"),
+    *("metrics.every=1", "metrics.tensorboard=false", "validation.videos=0", "validation.timesteps=[500]"),
+    *("lora.rank=4", "lora.alpha=8", "stages.lora.lr=0.01", "stages.lora.warmup_steps=0"),
+)
+LAST = "checkpoints/step-00000010"
+
+
+@pytest.fixture(scope="module")
+def base(tmp_path_factory):
+    return save_export(tmp_path_factory.mktemp("base") / "model")
+
+
+@pytest.fixture(scope="module")
+def job(base, tmp_path_factory):
+    root = tmp_path_factory.mktemp("data") / "dataset"
+    write_base(root, [(True, True)])
+    add_latents(root)
+
+    def job(out, *changes):
+        # Drawing would take most of the time. tests/e2e/test_lora.py draws.
+        own = ("stages.lora.landmarks=cached", "stages.lora.steps=10", "batch.size=2", "optimizer.eps=0.000001")
+        own += (f"model.init={base}", "checkpoint.every=5", "validation.every=5")
+        return Job(load(TrainConfig, "lora", (*TINY, *own, *changes)), (root,), out, root, resume=True)
+
+    return job
+
+
+@pytest.fixture(scope="module")
+def alone(job, tmp_path_factory):
+    """A folder with ``run``, its exports ``adapter`` and ``merged``, and ``live.pt``: the transformer as it was in memory."""
+    folder, stages, state = tmp_path_factory.mktemp("alone"), [], Stage.state
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Stage, "state", lambda stage: stages.append(stage) or state(stage))
+        assert train(job(folder / "run"))
+    torch.save(stages[-1].model.transformer.state_dict(), folder / "live.pt")
+    assert export(folder / "run" / LAST, "adapter", folder / "adapter", verify=True).parameters == 4 * 2 * 4 * 32
+    export(folder / "run" / LAST, "diffusers", folder / "merged", verify=True)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def pair(job, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("pair")
+    halted = job(folder / "halted")
+    jobs = [job(folder / "ddp"), job(folder / "fsdp", "stages.lora.strategy=fsdp"), halted, halted]
+    assert runs.run(folder / "ranks", 2, jobs, [None, None, 3, None]) == [True, True, False, True]
+    return folder
+
+
+def held_out(run):
+    return [line["held_out"] for line in runs.metrics(run) if "held_out" in line]
+
+
+def nudge(part):
+    """Change one number of a part of a model."""
+    edit_weights(part, lambda weights: weights[max(weights)].view(-1)[:1].add_(1e-3))
+
+
+def test_training_leaves_the_base_as_it_was_and_saves_only_the_adapter(alone, base):
+    live = {name.replace(".base_layer", ""): each for name, each in torch.load(alone / "live.pt").items()}
+    assert all(live[name].equal(each) for name, each in load_file(base / "transformer" / WEIGHTS).items())
+    assert all(".lora_" in name for name in runs.tensors(alone / "run"))
+
+
+def test_the_merged_export_is_the_base_plus_the_scaled_product(alone, base):
+    live, expected = torch.load(alone / "live.pt"), load_file(base / "transformer" / WEIGHTS)
+    for target in ("to_q", "to_k", "to_v", "to_out.0"):
+        layer = f"transformer_blocks.0.attn1.{target}"
+        change = 8 / 4 * live[f"{layer}.lora_B.default.weight"] @ live[f"{layer}.lora_A.default.weight"]
+        assert change.abs().max() > 1e-3
+        expected[f"{layer}.weight"] += change
+    torch.testing.assert_close(load_file(alone / "merged/transformer" / WEIGHTS), expected)
+
+
+def test_a_run_from_the_merged_export_begins_with_the_loss_at_which_the_adapter_ended(alone, job, tmp_path):
+    train(job(tmp_path, f"model.init={alone / 'merged'}", "stages.lora.steps=1"))
+    first, *_, last = held_out(alone / "run")
+    assert held_out(tmp_path)[0] == pytest.approx(last, abs=1e-3 * (first - last))
+
+
+def test_peft_and_animate_make_the_merged_export_of_base_and_adapter(alone, base):
+    merged = load_file(alone / "merged/transformer" / WEIGHTS)
+    stock = CogVideoXTransformer3DModel.from_pretrained(base / "transformer")
+    theirs = peft.PeftModel.from_pretrained(stock, str(alone / "adapter")).merge_and_unload()
+    found = find_checkpoint(base, adapter=alone / "adapter")
+    for transformer in (theirs, load_model(found, torch.float32).transformer):
+        torch.testing.assert_close(dict(transformer.state_dict()), merged, rtol=0, atol=0, check_dtype=False)
+    assert found.trained_on == find_checkpoint(alone / "merged").trained_on != find_checkpoint(base).trained_on
+
+
+@pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
+def test_two_ranks_train_the_adapter_of_one_process(pair, alone, strategy):
+    runs.assert_same_training(pair / strategy, alone / "run")
+
+
+def test_a_stopped_run_ends_with_the_bits_of_one_that_was_not(pair):
+    runs.assert_same_bits(pair / "halted", pair / "ddp")
+
+
+def test_other_layers_learn_in_bfloat16_and_their_average_is_merged(job, base, tmp_path):
+    train(job(tmp_path / "run", "dtype=bf16", "ema.decay=0.5", "lora.targets=[patch_embed.proj, ff.net.2]"))
+    assert held_out(tmp_path / "run")[-1] < held_out(tmp_path / "run")[0]
+    assert {each.dtype for each in runs.tensors(tmp_path / "run").values()} == {torch.float32}
+    export(tmp_path / "run" / LAST, "diffusers", tmp_path / "merged", ema=True)
+    before, after = (load_file(model / "transformer" / WEIGHTS) for model in (base, tmp_path / "merged"))
+    changed = {name for name in before if not before[name].equal(after[name])}
+    assert changed == {"patch_embed.proj.weight", "transformer_blocks.0.ff.net.2.weight"}
+
+
+def test_the_release_is_the_same_base_in_any_layout_and_other_drawings_are_noted(tmp_path):
+    release = save_release(tmp_path / "release")
+    assert find_base(load(TrainConfig, "lora", [f"model.init={release}"])) == release
+    again = save_release_again(tmp_path / "again", release, "diffusers")
+    into_shards(again / "transformer")
+    assert base_digest(again) == base_digest(release)
+    drawings = {"backend": "mediapipe", "style": "a1_3d", "layout": "ref1+48"}
+    assert "(backend: smirk → mediapipe)" in other_drawings_note(release, drawings)
+    assert other_drawings_note(again, drawings) is None
+
+
+@pytest.mark.parametrize("part", ["transformer", "face_projector", "guider"])
+def test_animating_refuses_a_base_that_differs_in_one_number(alone, base, tmp_path, part):
+    nudge(shutil.copytree(base, tmp_path / "other") / part)
+    with pytest.raises(UserError, match=f"other is not the base of the adapter .* that was at {base} during"):
+        load_model(find_checkpoint(tmp_path / "other", adapter=alone / "adapter"), torch.float32)
+
+
+def test_resuming_and_merging_refuse_a_base_that_has_changed(job, base, tmp_path):
+    begun = job(tmp_path / "run", f"model.init={shutil.copytree(base, tmp_path / 'base')}")
+    train(replace(begun, held_out=None))
+    nudge(tmp_path / "base/transformer")
+    with pytest.raises(UserError, match=r"base_weights: \w+ → \w+"):
+        train(begun)
+    with pytest.raises(UserError, match="is not the base of the adapter"):
+        export(tmp_path / "run" / LAST, "diffusers", tmp_path / "merged")
+
+
+def test_adapters_and_models_are_not_taken_for_each_other(alone, base, job, tmp_path):
+    with pytest.raises(UserError, match="is an adapter; give it as --adapter"):
+        find_checkpoint(alone / "adapter")
+    with pytest.raises(UserError, match="merged is not an adapter"):
+        find_checkpoint(base, adapter=alone / "merged")
+    train(job(tmp_path / "run", "lora.rank=0", "stages.lora.trainable=[transformer.proj_out]", "stages.lora.steps=1"))
+    with pytest.raises(UserError, match="holds no adapter"):
+        export(tmp_path / "run/checkpoints/step-00000001", "adapter", tmp_path / "adapter")
+
+
+def test_an_adapter_that_is_cut_short_is_refused(alone, base, tmp_path):
+    file = shutil.copytree(alone / "adapter", tmp_path / "adapter") / "adapter_model.safetensors"
+    file.write_bytes(file.read_bytes()[:-8])
+    with pytest.raises(UserError, match=r"cannot read .*adapter_model"):
+        load_model(find_checkpoint(base, adapter=file.parent), torch.float32)
+
+
+def test_a_batch_knows_its_adapter_by_the_weights_and_tells_workers_where_it_is(alone, base, tmp_path, monkeypatch):
+    def planned(*settings):
+        return plan_batch(base, load(AnimateConfig, None, settings), [], tmp_path / "videos")
+
+    monkeypatch.chdir(tmp_path)
+    file = shutil.copytree(alone / "adapter", tmp_path / "moved") / "adapter_model.safetensors"
+    moved = planned("load.adapter=moved")
+    assert moved.config.load.adapter == str(tmp_path / "moved")
+    assert moved.run == planned(f"load.adapter={alone / 'adapter'}").run
+    file.write_bytes(file.read_bytes()[:-4] + bytes(4))
+    assert moved.run != planned("load.adapter=moved").run
+    assert "adapter" not in json.loads(planned().run["config"])["load"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("model.init=Skywork/SkyReels-A1", "hf download Skywork/SkyReels-A1"),
+        ("model.init=scratch", "an adapter needs a trained model"),
+        ("model.guider=other", "guider of its base"),
+        ("data.face_tokens=siglip", "was trained with data.face_tokens=patches"),
+        ("lora.targets=[to_q, to_w]", "'to_w' does not name layers .* attn1.to_k"),
+        ("lora.targets=[attn1]", "'attn1' does not name layers"),
+        ("stages.lora.trainable=[transformer]", "stage lora trains transformer.patch_embed"),
+        ("stages.lora.trainable=['.*lora_A']", "stage lora leaves out .*lora_B"),
+    ],
+)
+def test_what_cannot_be_adapted_is_refused_before_anything_is_written(job, tmp_path, setting, message):
+    with pytest.raises(UserError, match=message):
+        train(job(tmp_path / "run", setting))
+    assert not (tmp_path / "run").exists()
+
+
+def test_a_plain_cogvideox_is_refused(job, tmp_path):
+    with pytest.raises(UserError, match="is a plain CogVideoX"):
+        train(job(tmp_path / "run", f"model.init={save_base(tmp_path / 'plain')}"))

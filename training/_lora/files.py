@@ -1,0 +1,35 @@
+"""An adapter as a folder, in the format in which PEFT loads it onto the transformer."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from safetensors import SafetensorError
+from safetensors.torch import load_file, save_file
+from torch import Tensor
+
+from faceloom.errors import UserError
+from faceloom.training._lora.layers import peft_config
+from faceloom.training.config import LoraConfig
+
+_WEIGHTS = "adapter_model.safetensors"
+_IN_MODEL = ("transformer.", ".default.weight")
+_IN_FILE = ("base_model.model.", ".weight")
+"""What comes before and after the name of a layer's ``lora_A`` or ``lora_B``."""
+
+
+def write_adapter(folder: Path, config: LoraConfig, weights: Mapping[str, Tensor]) -> None:
+    """Write ``adapter_config.json``, and ``weights``, which are named as in the model."""
+    peft_config(config).save_pretrained(str(folder))
+    save_file(_renamed(weights, _IN_MODEL, _IN_FILE), folder / _WEIGHTS, metadata={"format": "pt"})
+
+
+def read_adapter(folder: Path) -> dict[str, Tensor]:
+    """The weights that :func:`write_adapter` got. Raises :class:`UserError` if their file is missing or cannot be read."""
+    try:
+        return _renamed(load_file(folder / _WEIGHTS), _IN_FILE, _IN_MODEL)
+    except (OSError, SafetensorError) as error:
+        raise UserError(f"cannot read {folder / _WEIGHTS}: {error}; export the adapter again") from None
+
+
+def _renamed(weights: Mapping[str, Tensor], old: tuple[str, str], new: tuple[str, str]) -> dict[str, Tensor]:
+    return {new[0] + name.removeprefix(old[0]).removesuffix(old[1]) + new[1]: each for name, each in weights.items()}
