@@ -1,126 +1,152 @@
-"""What ``build --for musubi`` costs, compared with a script that cuts as many clips and checks nothing.
+"""What ``build`` costs, compared with another version and with a script that cuts the same clips and checks nothing.
 
-    python -m bench.cutting TALK [--minutes 10] [--size WxH] [--keep DIR]
+    python -m bench.cutting FOOTAGE [--before CHECKOUT] [--dataset] [--size WxH] [--keep DIR]
+    python -m bench.cutting TALK [--minutes 10] ...
 
-The first 16 s of the video TALK are played forwards and backwards at 720 lines. CPU time is that of each command with all its
+The folder FOOTAGE is taken as it is. Of a single video TALK, the first 16 s are played forwards and backwards at 720 lines.
+The build is ``--for musubi`` or, with ``--dataset``, the paper's dataset. CPU time is that of each command with all its
 processes, Ray's among them. FFmpeg's decoders and encoders have one thread, like ours, and each contender uses all cores.
+Ratios are per delivered second: of exported clips, or of the dataset's samples.
 
-- The *script* runs PySceneDetect's command once, and ``ffmpeg`` for each clip that the build exported: the same time, crop,
-  size and rate. It runs with the build's settings of x264, and with x264's default preset at the same picture quality.
-- The *limit* is one ``ffmpeg`` per core, which together decode the source once and encode as many frames with the build's
-  settings.
+- *Before* is the same build with the code of another checkout, in this environment.
+- The *script* runs PySceneDetect's command for each video, and ``ffmpeg`` for each clip that the build delivered: the same
+  time, crop, size and rate. It runs with the build's settings of x264, and with x264's default preset at the same picture
+  quality. It makes no landmarks, flow or tokens.
+- The *limit* is decoding each video once, plus encoding: what the script's cuts take with the build's settings, less what
+  they take if they only decode.
 
-``ffmpeg`` must be on the path. ``--keep`` keeps the source and all results, in a new folder.
+A second table has the steps of the telemetry, and the rest by kind of process. ``ffmpeg`` must be on the path. ``--keep``
+keeps all results in a new folder, with the builds in ``build`` and ``before``.
 """
 
 import argparse
 import os
 import resource
+import shutil
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 
-import psutil
 from rich.table import Table
 
 from bench.curation import ONE_THREAD, console
+from bench.cutting_builds import Built, Delivered
 from bench.long_source import repeat, write_cycle
-from faceloom.curation.exports.plan import ExportRecord, read_record
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.host import machine
-from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.index import read_field, read_index
-from faceloom.shards.schema import decode_field
 
 LINES = 720
-_EVERY_S = 0.2
-_CORES = machine.cores()
+_FFMPEG = ("ffmpeg", "-v", "error", "-threads", 1, "-filter_threads", 1)
+_NOWHERE = ("-an", "-f", "null", "-")
 
 
 def main() -> None:
-    """Print the table."""
+    """Print the tables."""
+    given = _arguments()
+    os.environ |= dict.fromkeys(ONE_THREAD, "1")
+    options = [] if given.dataset else ["--for", "musubi", *(["--size", given.size] if given.size else [])]
+    with tempfile.TemporaryDirectory() as scratch:
+        folder, footage = given.keep or Path(scratch) / "work", given.footage
+        folder.mkdir(parents=True)
+        if footage.is_file():
+            write_cycle(footage, folder / "cycle.mp4", LINES)
+            repeat(folder / "cycle.mp4", footage := folder / "talk.mp4", 60 * (given.minutes or 10.0))
+        checkouts = {"build": Path(__file__).parents[1], "before": given.before}
+        builds = {name: Built.by(code, footage, folder / name, options) for name, code in checkouts.items() if code}
+        console.print(step_table(builds))
+        console.print(ratio_table(builds, script_cpu_s(builds["build"], folder)))
+
+
+def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("talk", type=Path)
-    parser.add_argument("--minutes", type=float, default=10.0)
-    parser.add_argument("--size", help="as in build")
+    parser.add_argument("footage", type=Path)
+    parser.add_argument("--before", type=Path, metavar="CHECKOUT")
+    parser.add_argument("--minutes", type=float)
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--dataset", action="store_true")
+    either.add_argument("--size", help="as in build")
     parser.add_argument("--keep", type=Path, metavar="DIR")
     given = parser.parse_args()
-    os.environ |= dict.fromkeys(ONE_THREAD, "1")
-    with tempfile.TemporaryDirectory() as scratch:
-        folder = given.keep or Path(scratch) / "work"
-        folder.mkdir()
-        source, out = folder / "talk.mp4", folder / "build"
-        write_cycle(given.talk, folder / "cycle.mp4", LINES)
-        repeat(folder / "cycle.mp4", source, 60 * given.minutes)
-        size = ["--size", given.size] if given.size else []
-        build_s = tree_cpu_s(
-            [sys.executable, "-m", "faceloom", "build", source, "--out", out, "--for", "musubi", *size]
-        )
-        record = read_record(out / "export")
-        assert record.crops is not None
-        quick, usual, clips = record.crops.video, SampleVideoConfig(), sorted(exported(out))
-        scenes = [sys.executable, "-m", "scenedetect", "-q", "-b", "pyav", "-i", source, "detect-adaptive"]
-        rows = {"faceloom build --for musubi": build_s}
-        for how in (quick, usual):
-            cuts = [ffmpeg(source, *clip, record, 1, how, folder / f"{how.preset}_{clip[0]}.mp4") for clip in clips]
-            rows[f"script, {how.preset} at crf {how.crf}"] = cpu_s([scenes, *cuts])
-        runs = [clips[len(clips) * at // _CORES : len(clips) * (at + 1) // _CORES] for at in range(_CORES)]
-        rows["limit"] = cpu_s(
-            [ffmpeg(source, *run[0], record, len(run), quick, folder / f"limit_{run[0][0]}.mp4") for run in runs if run]
-        )
-    table = Table(f"{given.minutes:g} min, {len(clips)} clips", "CPU seconds", "the build, as a multiple", box=None)
-    for name, seconds in rows.items():
-        table.add_row(name, f"{seconds:.0f}", f"{build_s / seconds:.2f}")
-    console.print(table)
+    if given.minutes and given.footage.is_dir():
+        parser.error("--minutes is for a single video; a folder is taken as it is")
+    # The installed version would run in its place.
+    if given.before and not (given.before / "faceloom" / "__main__.py").is_file():
+        parser.error(f"--before {given.before} is not a checkout of Faceloom")
+    if given.keep and given.keep.exists():
+        parser.error(f"--keep {given.keep} exists; name a new folder")
+    if not shutil.which("ffmpeg"):
+        parser.error("ffmpeg is not on the path")
+    return given
 
 
-def cpu_s(commands: Sequence[Sequence[object]]) -> float:
+def ratio_table(builds: Mapping[str, Built], scripts: Mapping[str, float]) -> Table:
+    """The ``builds``, and the CPU seconds of ``scripts`` that deliver the same as this checkout."""
+    ours = builds["build"]
+    rows = [(name, built.cpu_s, built) for name, built in builds.items()]
+    rows += [(name, seconds, ours) for name, seconds in scripts.items()]
+    table = Table("", "CPU s", "clips", "delivered s", "CPU s per delivered s", "the build, as a multiple", box=None)
+    for name, seconds, built in rows:
+        each = seconds / built.delivered_s
+        amounts = f"{seconds:.1f}", str(len(built.delivered)), f"{built.delivered_s:.1f}"
+        table.add_row(name, *amounts, f"{each:.2f}", f"{ours.cpu_s / ours.delivered_s / each:.2f}")
+    return table
+
+
+def step_table(builds: Mapping[str, Built]) -> Table:
+    """Where the CPU time of each build went."""
+    table = Table("CPU s", *builds, box=None)
+    for label, columns in (
+        ("{}", [built.steps for built in builds.values()]),
+        ("outside the steps: {}", [built.outside for built in builds.values()]),
+    ):
+        for name in dict.fromkeys(name for column in columns for name in column):
+            table.add_row(label.format(name), *(f"{column.get(name, 0):.1f}" for column in columns))
+    return table
+
+
+def script_cpu_s(built: Built, folder: Path) -> dict[str, float]:
+    """The CPU seconds of both scripts and of the limit, which write into ``folder``."""
+    config, clips = built.config, built.delivered
+    sources = {clip.path: _seekable(clip.path, folder / f"source_{at}.mp4") for at, clip in enumerate(built.clips)}
+    scenedetect = sys.executable, "-m", "scenedetect", "-q", "-b", "pyav"
+    scenes_s = cpu_s([*scenedetect, "-i", source, "detect-adaptive"] for source in sources.values())
+    reads = [
+        [*_FFMPEG, "-ss", clip.start_s, "-t", clip.frames / clip.fps, "-i", sources[clip.source]] for clip in clips
+    ]
+    rows, cuts_s = {}, []
+    for how in (config.export.video if config.export.sizes else config.sample_video, SampleVideoConfig()):
+        writes = [[*_encoding(clip, how), folder / f"{how.preset}_{at}.mp4"] for at, clip in enumerate(clips)]
+        cuts_s.append(cpu_s([*read, *write] for read, write in zip(reads, writes, strict=True)))
+        rows[f"script, {how.preset} at crf {how.crf}"] = scenes_s + cuts_s[-1]
+    decoding_s = cpu_s([*_FFMPEG, "-i", source, *_NOWHERE] for source in sources.values())
+    return rows | {"limit": decoding_s + cuts_s[0] - cpu_s([*read, *_NOWHERE] for read in reads)}
+
+
+def cpu_s(commands: Iterable[Sequence[object]]) -> float:
     """Run ``commands`` on all cores. Returns their user and system time."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    with ThreadPoolExecutor(_CORES) as pool:
+    with ThreadPoolExecutor(machine.cores()) as pool:
         list(pool.map(lambda each: subprocess.run([*map(str, each)], check=True, stdin=subprocess.DEVNULL), commands))
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
-def tree_cpu_s(command: Sequence[object]) -> float:
-    """The CPU time of ``command`` and all processes below it. They are polled, because Ray does not wait for its workers."""
-    driver, spent = psutil.Popen([*map(str, command)], stdin=subprocess.DEVNULL), {}
-    while driver.poll() is None:
-        for process in [driver, *driver.children(recursive=True)]:
-            with suppress(psutil.Error):
-                spent[process.pid] = sum(process.cpu_times()[:2])
-        time.sleep(_EVERY_S)
-    if driver.returncode:
-        raise SystemExit("error: the build failed")
-    return float(sum(spent.values()))
+def _seekable(source: str, copy: Path) -> Path:
+    """In a transport stream, FFmpeg would skip to the next key frame. So the script gets a ``copy``, which is not counted."""
+    if Path(source).suffix.lower() not in (".ts", ".mts", ".m2ts"):
+        return Path(source)
+    cpu_s([[*_FFMPEG, "-i", source, "-an", "-c", "copy", copy]])
+    return copy
 
 
-def exported(out: Path) -> Iterator[tuple[float, str]]:
-    """The start of each exported clip in the source, and FFmpeg's filters for its crop and size."""
-    dataset, names = out / "dataset", {path.stem for path in (out / "export").rglob("*.mp4")}
-    for shard in DatasetRecord.load(dataset).shards:
-        index = read_index(index_path(dataset, shard.part))
-        for key in names.intersection(index.keys):
-            meta = decode_field("meta.json", read_field(tar_path(dataset, shard.part), index.entry(key, "meta.json")))
-            (x, y, w, h), (width, height) = meta["framed"]["crop_xywh"], meta["framed"]["size"]
-            yield meta["pts_s"][0], f"crop={w}:{h}:{x}:{y},scale={width}:{height}"
-
-
-def ffmpeg(
-    source: Path, start_s: float, filters: str, record: ExportRecord, clips: int, how: SampleVideoConfig, out: Path
-) -> list[object]:
-    """The command that writes the frames of so many ``clips`` from ``start_s`` on, without audio."""
-    return [
-        *("ffmpeg", "-v", "error", "-threads", 1, "-filter_threads", 1, "-ss", start_s, "-i", source, "-an"),
-        *("-vf", f"fps={record.target.fps},{filters}", "-frames:v", clips * record.frames),
-        *("-c:v", "libx264", "-threads", 1, "-preset", how.preset, "-crf", how.crf, out),
-    ]
+def _encoding(clip: Delivered, how: SampleVideoConfig) -> list[object]:
+    (x, y, w, h), (width, height) = clip.crop_xywh, clip.size
+    filters = f"fps={clip.fps},crop='min({w},iw)':'min({h},ih)':{max(x, 0)}:{max(y, 0)},scale={width}:{height}"
+    x264 = "-c:v", "libx264", "-threads", 1, "-preset", how.preset, "-crf", how.crf
+    return ["-an", "-vf", filters, "-frames:v", clip.frames, *x264]
 
 
 if __name__ == "__main__":
