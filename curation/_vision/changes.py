@@ -1,6 +1,7 @@
 """How each frame of the source differs from the one before, in a grid of cells. Edits and overlays show there."""
 
 from dataclasses import dataclass, replace
+from math import ceil, floor
 
 import cv2
 import numpy as np
@@ -54,10 +55,14 @@ class Changes:
 
     def cells(self, box: Box) -> tuple[slice, slice]:
         """The rows and columns that ``box`` (source px) touches; at least one cell."""
-        grid = np.array(self.change.shape[:0:-1])
-        low = np.floor(np.array([box.x0, box.y0]) * grid / self.size).clip(0, grid - 1).astype(int)
-        high = np.ceil(np.array([box.x1, box.y1]) * grid / self.size).clip(low + 1, grid).astype(int)
-        return slice(low[1], high[1]), slice(low[0], high[0])
+        (width, height), (_, rows, columns) = self.size, self.change.shape
+        return _touched(box.y0, box.y1, rows, height), _touched(box.x0, box.x1, columns, width)
+
+
+def _touched(start_px: float, stop_px: float, cells: int, side_px: int) -> slice:
+    """Without NumPy, which is slow on single numbers. This runs for every face in every frame."""
+    low = floor(min(max(start_px * cells / side_px, 0), cells - 1))
+    return slice(low, ceil(min(max(stop_px * cells / side_px, low + 1), cells)))
 
 
 def levels(stored: np.ndarray) -> np.ndarray:
@@ -97,9 +102,10 @@ class ChangeFinder:
     def _measure(self, after: np.ndarray) -> None:
         """Fit the current difference with its two neighbours, in each cell by least squares, and move on."""
         before, now = self._before, self._now
-        products = np.dstack([now * now, now * before, now * after, before * before, before * after, after * after])
-        means = np.asarray(cv2.resize(products, self._grid, interpolation=cv2.INTER_AREA))
-        nn, nb, na, bb, ba, aa = np.moveaxis(means, 2, 0)
+        products = np.vstack([now * now, now * before, now * after, before * before, before * after, after * after])
+        columns, rows = self._grid
+        means = np.asarray(cv2.resize(products, (columns, 6 * rows), interpolation=cv2.INTER_AREA))
+        nn, nb, na, bb, ba, aa = means.reshape(6, rows, columns)
         ridge = 0.05 * nn + 0.1
         determinant = (bb + ridge) * (aa + ridge) - ba * ba
         b = np.clip((nb * (aa + ridge) - na * ba) / determinant, 0, _MOST_WEIGHT)
