@@ -14,7 +14,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import make_folder, read_bytes
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, part_name
-from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
+from faceloom.shards.schema import _TOKENS_FROM, ADDED_LAYERS, BASE_LAYER
 
 LAYERS_FOLDER = "layers"
 
@@ -64,6 +64,7 @@ def amended_meta(meta: Mapping[str, Any], flow: Mapping[str, Any] | None, tokens
         amended |= {"flow": flow["flow"], "statistics": meta["statistics"] | flow["statistics"]}
     if tokens:
         amended["face_encoder"] = "siglip"
+        amended.pop(_TOKENS_FROM, None)
     return amended
 
 

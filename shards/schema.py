@@ -115,6 +115,8 @@ META_KEYS = (
     "flow",
     "statistics",
 )
+_TOKENS_FROM = "face_tokens_from"
+"""The key of ``meta.json`` that names the sample whose face tokens this one has, if they are not its own."""
 _JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 
 _BFLOAT16 = "bfloat16"

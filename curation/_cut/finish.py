@@ -23,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.runtime.failures import machine_is_at_fault, message_of
-from faceloom.shards.schema import HEIGHT, WIDTH, decode_field, encode_field
+from faceloom.shards.schema import _TOKENS_FROM, HEIGHT, WIDTH, decode_field, encode_field
 from faceloom.shards.video import _decode_some, decode_video
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
@@ -124,7 +124,8 @@ def finish(
 ) -> dict[str, bytes]:
     """The encoded fields of the finished sample. Adds the statistics of its flow to ``statistics``.
 
-    What the earlier sample with the same video has is not computed again.
+    What the earlier sample with the same video has is not computed again. Face tokens that the draft borrows are left to
+    :mod:`faceloom.curation._cut.shared_tokens`.
     """
     meta = {**draft.meta, "flow": None}
     fields = dict(draft.fields)
@@ -150,11 +151,12 @@ def finish(
         found = np.array(meta["found"])[:n_valid]
         meta["face_frame"] = choose_frame(clip_id, "face", found, yaw)
         meta["reference_frame"] = choose_frame(clip_id, "reference", found, yaw)
+        borrows = _TOKENS_FROM in meta
         same = ["reference.jpg"] if was.get("reference_frame") == meta["reference_frame"] else []
         if was.get("face_frame") == meta["face_frame"] and earlier.get(_LANDMARKS) == fields[_LANDMARKS]:
-            same += ["face.jpg", "face_tokens.npy"]
+            same += ["face.jpg"] if borrows or _TOKENS_FROM in was else ["face.jpg", "face_tokens.npy"]
         fields |= {name: earlier[name] for name in same if name in earlier}
-        encoder = None if "face_tokens.npy" in fields else tools.encoder
+        encoder = None if borrows or "face_tokens.npy" in fields else tools.encoder
         if encoder is not None or not fields.keys() >= {"face.jpg", "reference.jpg"}:
             if frames is None:
                 frames = _decode_some(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))

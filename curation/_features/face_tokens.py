@@ -15,6 +15,7 @@ from typing import Any, Literal, Protocol
 import cv2
 import numpy as np
 from PIL import Image
+from pydantic import Field
 from safetensors import SafetensorError
 
 from faceloom.config import Section
@@ -66,6 +67,9 @@ class FaceConfig(Section):
     """A folder, or the id of a model on the Hugging Face hub, which every node fetches at first use."""
     device: Device = "auto"
     """``auto`` uses a GPU if torch finds one."""
+    per: Literal["sample", "shot"] = Field("sample", exclude_if=lambda per: per == "sample")
+    """``shot``: all samples of one person in one shot get the tokens of the first, so the encoder runs once for them. A build
+    without GPUs chooses this for SigLIP. `faceloom add` always computes each sample's own."""
 
 
 class FaceEncoder(Protocol):

@@ -26,6 +26,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards._format.analysis import Tables
+from faceloom.shards.schema import _TOKENS_FROM
 
 
 def takes_every_second(clip: Clip, config: CurationConfig) -> bool:
@@ -59,6 +60,7 @@ class ClipPipeline:
         self._videos = None if store is None else Videos(store, fields_of)
         self._footage: Footage | None = None
         self._was_transparent = False
+        self._firsts: dict[tuple[Lane, int], Chosen] = {}
         ready = None if self._tools is None else self._tools.measures(config)
         self._measures: Callable[[], Sequence[WindowMeasure]] = (
             partial(list, ready or ()) if store is None else through(store, config, ready)
@@ -92,7 +94,11 @@ class ClipPipeline:
         if self._store.reused:
             self._read_ahead(chosen)
         given = chosen.clip, chosen.window, self.reader_of(probed), probed, lane.sampling, self._tools.smirk
-        return cut_draft(*given, self._config, clock, lane.panel, self._videos)
+        draft = cut_draft(*given, self._config, clock, lane.panel, self._videos)
+        face = self._config.face
+        if face.per == "shot" and face.encoder != "none" and (first := self._first_of_shot(chosen)) is not chosen:
+            draft.meta[_TOKENS_FROM] = first.clip.clip_id
+        return draft
 
     def reader_of(self, probed: Probe) -> FrameReader:
         """A reader of one of the clip's parts. That of the last one may still have its frames in memory."""
@@ -103,6 +109,12 @@ class ClipPipeline:
         """What is to be stored. Only the embeddings, if frames had transparent parts: that shows only in decoding them."""
         transparent = self._was_transparent or (self._footage is not None and self._footage.ever_transparent)
         return {name: rows for name, rows in self._store.tables().items() if name == EMBEDDINGS.name or not transparent}
+
+    def _first_of_shot(self, chosen: Chosen) -> Chosen:
+        """The first window that was cut of this person and shot. After a jump cut, a lane may show somebody else."""
+        assert chosen.lane.followed is not None
+        shots = chosen.lane.followed.shots(self._config.character.max_gap)
+        return self._firsts.setdefault((chosen.lane, sum(start <= chosen.window.start for start, _ in shots)), chosen)
 
     def _read_ahead(self, chosen: Chosen) -> None:
         """With a stored analysis, no frames are in memory. Those of the next windows are decoded with those of ``chosen``."""

@@ -19,7 +19,7 @@ from faceloom.curation.measure._loading.own import Own
 from faceloom.errors import UserError
 from faceloom.inputs.settings_yaml import load_yaml
 
-_NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "video.piece_frames")
+_NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 _OF_LENGTHS = ("export.frames", "export.fps", "window.min_frames")
 _HINT = "FILE.py:CLASS"
 
