@@ -19,13 +19,15 @@ import torch.distributed as dist
 from torch import Tensor, nn
 from torch._C._distributed_c10d import HashStore, PrefixStore, Store, TCPStore
 from torch.distributed.device_mesh import init_device_mesh
-from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard
+from torch.distributed.fsdp import FSDPModule, MixedPrecisionPolicy, fully_shard
 from torch.distributed.tensor import DTensor
 from torch.nn.parallel import DistributedDataParallel
 
 from faceloom.errors import UserError
 from faceloom.host.device import torch_device
 from faceloom.training.config import ParallelConfig
+from faceloom.training.ranks._activations.norms import exempt_norms
+from faceloom.training.ranks._activations.selective import checkpoint_selectively
 from faceloom.training.ranks.state import parameter_name
 
 Strategy = Literal["ddp", "fsdp"]
@@ -111,7 +113,10 @@ def parallelize(
     _check_equal_weights(model, world)
     transformer = model.get_submodule("transformer")
     blocks = list(transformer.get_submodule("transformer_blocks").children())
-    if config.activation_checkpointing:
+    if config.activation_checkpointing == "selective":
+        for block in blocks:
+            checkpoint_selectively(block)
+    elif config.activation_checkpointing:
         transformer.enable_gradient_checkpointing()  # type: ignore[operator]
     if config.compile:
         for block in blocks:
@@ -124,9 +129,11 @@ def parallelize(
 def accumulation(model: nn.Module, last: bool) -> AbstractContextManager[None]:
     """Context for the forward and backward pass of a micro-batch. ``last``: whether it is the last one of its step.
 
-    DDP reduces gradients only with the last micro-batch. FSDP reduces them with each one, because keeping them until the last
-    would take a whole model's gradients on every rank. Both end with the same mean over ranks.
+    DDP reduces gradients only with the last micro-batch, and so do the replicas of FSDP. Within a replica, FSDP reduces them
+    with each one, because keeping them would take a whole model's gradients on every rank. All end with the mean over ranks.
     """
+    if isinstance(model, FSDPModule):
+        model.set_requires_all_reduce(last)
     if isinstance(model, DistributedDataParallel) and not last:
         return model.no_sync()
     return nullcontext()
@@ -255,6 +262,7 @@ def _replicate(model: nn.Module, world: World, dtype: torch.dtype, trained: Coll
         if not parameter.requires_grad and parameter_name(name) not in trained:
             parameter.data = parameter.data.to(dtype)
     if dtype != torch.float32:
+        exempt_norms(model, dtype)
         model.forward = torch.autocast(world.device.type, dtype)(model.forward)
     model.to(world.device)
     if world.world == 1:

@@ -13,8 +13,11 @@ import pytest
 import torch
 import torch.distributed as dist
 from diffusers import CogVideoXTransformer3DModel
+from functorch.compile import min_cut_rematerialization_partition, nop
 from torch import Tensor, nn
+from torch._dynamo.backends.common import aot_autograd
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import allreduce_hook
+from torch.utils._python_dispatch import TorchDispatchMode
 
 import faceloom.training.ranks.parallel
 from faceloom.errors import UserError
@@ -210,6 +213,27 @@ def test_activation_checkpointing_computes_blocks_again_and_changes_nothing_else
         assert result[3]["forwards"] == STEPS * 2 * 2
 
 
+def selective_rank(strategy: Strategy) -> Any:
+    """As :func:`counting_rank`, with how often attention was computed."""
+    kernel, calls = torch.ops.aten._scaled_dot_product_flash_attention_for_cpu.default, []
+
+    class Counting(TorchDispatchMode):
+        def __torch_dispatch__(self, operation, types, args=(), kwargs=None):
+            calls.append(operation is kernel)
+            return operation(*args, **(kwargs or {}))
+
+    with Counting():
+        return *counting_rank(strategy, ParallelConfig(activation_checkpointing="selective"), 4), sum(calls)
+
+
+@pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
+def test_selective_checkpointing_computes_all_but_attention_again(tmp_path: Path, strategy: Strategy) -> None:
+    for result in run_ranks(tmp_path, 2, selective_rank, strategy):
+        assert_trained_equally(result, bare())
+        assert result[3]["forwards"] == STEPS * 2, "twice in the first block"
+        assert result[4] == STEPS * 2, "once in each block"
+
+
 def test_ddp_sends_its_gradients_once_a_step(tmp_path: Path) -> None:
     for result in run_ranks(tmp_path, 2, counting_rank, "ddp", PLAIN, 1):
         assert result[3] == {"forwards": STEPS * 4, "reductions": STEPS}
@@ -279,6 +303,31 @@ def compiled_rank(strategy: Strategy) -> Any:
 def test_compiled_blocks_train_as_plain_ones_do(tmp_path: Path, strategy: Strategy) -> None:
     for result in run_ranks(tmp_path, 2, compiled_rank, strategy, timeout_s=300):
         assert_trained_equally(result, bare())
+
+
+def compiled_selective_rank(strategy: Strategy) -> Any:
+    """The losses in bf16, and the operators of each backward graph."""
+    graphs, compile_inductor = [], torch.compile
+
+    def backward(graph, _inputs):
+        graphs.append({str(node.target) for node in graph.graph.nodes})
+        return nop(graph, _inputs)
+
+    backend = aot_autograd(fw_compiler=nop, bw_compiler=backward, partition_fn=min_cut_rematerialization_partition)
+    torch.compile = lambda model, **options: compile_inductor(model, backend=backend, **options)
+    config = ParallelConfig(compile=True, activation_checkpointing="selective")
+    return train_rank(strategy, config, SAMPLES, MOTION, torch.bfloat16)[0], graphs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
+def test_compiled_blocks_checkpoint_selectively(tmp_path: Path, strategy: Strategy) -> None:
+    ((losses, graphs),) = run_ranks(tmp_path, 1, compiled_selective_rank, strategy, timeout_s=300)
+    assert losses == pytest.approx(bare(MOTION)[0], rel=2e-2)
+    assert graphs
+    for operators in graphs:
+        assert "aten.addmm.default" in operators, "linear layers are computed again"
+        assert "aten._scaled_dot_product_flash_attention_for_cpu.default" not in operators
 
 
 def different_weights_rank() -> str:

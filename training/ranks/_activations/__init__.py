@@ -1,0 +1,1 @@
+"""What a model keeps for the backward pass, and in which precision."""
