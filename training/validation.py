@@ -17,7 +17,7 @@ from faceloom.training.diffusion.objective import velocity_loss
 from faceloom.training.diffusion.sampling import DDIM, sample
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.ema import reshard
-from faceloom.training.encoding.codec import load_codec
+from faceloom.training.encoding.codec import Codec, load_codec
 from faceloom.training.ranks.parallel import World
 from faceloom.training.validation_video import write_comparison
 
@@ -91,7 +91,7 @@ class Validation:
 
         A video shows side by side the reference, the landmarks as the model sees them (decoded latents, or the drawings that
         its guider encodes), the true clip and the generated one. The noise is the same every time. Each rank writes the
-        videos of its own clips, and returns their paths.
+        videos of its own clips, and returns their paths. On a GPU, the VAE decodes in tiles.
         """
         folder = self._out / "validation" / f"step-{step:08d}"
         written = []
@@ -112,12 +112,18 @@ class Validation:
                     guidance=self._config.guidance,
                 )
                 if own:
-                    codec = codec or load_codec(self._held_out.recipe.codec)
+                    codec = codec or self._load_codec()
                     make_folder(folder)
                     path = folder / f"{prepared.clip_ids[0]}.mp4"
                     write_comparison(path, codec, self._held_out, number, landmarks, latents, prepared.scale)
                     written.append(path)
         return written
+
+    def _load_codec(self) -> Codec:
+        config = self._held_out.recipe.codec
+        if self._world.device.type == "cuda":  # whole frames would need more memory than a training step
+            config = config.model_copy(update={"tiling": True})
+        return load_codec(config)
 
     def _turns(self, count: int) -> Iterator[tuple[int, bool]]:
         """Numbers of this rank's clips out of ``count``, equally many on each rank; False marks repeats, to be discarded."""

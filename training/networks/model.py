@@ -27,6 +27,9 @@ from faceloom.training.networks.guider import LandmarkGuider, PixelsGuider
 from faceloom.training.networks.pretrained import CONFIG, Weights, fetch_pipeline, find_pipeline, read_json
 from faceloom.weights import hub
 
+_RELEASE = "Skywork/SkyReels-A1"
+"""It has the sizes of CogVideoX-5B."""
+
 
 class PortraitModel(nn.Module):
     """Predicts the velocity of a noisy clip from a reference frame, drawn landmarks and face tokens.
@@ -98,6 +101,9 @@ class PortraitModel(nn.Module):
         """Drawings uint8 [B, 4F−3, H, W, 3] → scaled latents [B, F, 16, h, w], with gradients for the guider."""
         if self.guider is None:
             raise ValueError("the model was built without its landmark guider")
+        if renders.is_cuda and len(renders) > 1 and not torch.is_grad_enabled():
+            # Guidance doubles the batch, and two videos at once would not fit a GPU of 24 GB beside the transformer.
+            return torch.cat([self.landmark_latents(each) for each in renders.split(1)])
         pixels = renders.permute(0, 4, 1, 2, 3).float().div_(127.5).sub_(1)
         latents: Tensor = self.guider(pixels)
         return latents.transpose(1, 2)
@@ -173,7 +179,7 @@ def _own_guider(folder: Path) -> Path | None:
 
 
 def _find_init(config: ModelConfig, device: str) -> Path | None:
-    """Folder of the pipeline ``config.init``. None for ``scratch``, and on ``meta`` for a CogVideoX-5B that is not there."""
+    """Folder of the pipeline ``config.init``. None for ``scratch``, and on ``meta`` for an absent model of known sizes."""
     if config.init == SCRATCH:
         return None
     if device != "meta":
@@ -181,7 +187,7 @@ def _find_init(config: ModelConfig, device: str) -> Path | None:
     try:
         return find_pipeline(config.init, "model.init")
     except UserError:
-        if device == "meta" and _is_cogvideox_5b(config.init):
+        if device == "meta" and (config.init == _RELEASE or _is_cogvideox_5b(config.init)):
             return None
         raise
 
