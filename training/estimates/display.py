@@ -36,6 +36,7 @@ def _table(plan: TrainPlan) -> Table:
     row("recomputed PFLOP per sample", *(f"{stage.recomputed_flops / 1e15:.3g}" for stage in stages))
     row("PFLOP per step", *(f"{stage.step_flops / 1e15:,.0f}" for stage in stages))
     if plan.days is not None:
+        row("MFU", *(f"{stage.mfu or 0:.1%}" for stage in stages))
         row("seconds per step", *(f"{stage.step_s or 0:.3g}" for stage in stages))
         row("hours", *(f"{stage.hours or 0:.3g}" for stage in stages))
     table.add_section()
@@ -59,10 +60,10 @@ def _lines(plan: TrainPlan) -> Iterator[str]:
             "such as A800 or H100. --gpu names another GPU."
         )
     else:
+        source = "that of --mfu" if machines.mfu else "a guess; pass the one that a run reports as --mfu"
         yield (
-            f"{plan.days:.1f} days on {machines.gpus} × {machines.kind}, assuming {machines.utilisation:.0%} of their peak "
-            f"({(machines.peak or 0) / 1e12:g} TFLOP/s). This is a guess; the MFU that a run reports gives a better "
-            "estimate. Startup, validation and checkpoints are not included."
+            f"{plan.days:.1f} days on {machines.gpus} × {machines.kind}, whose peak is {(machines.peak or 0) / 1e12:g} "
+            f"TFLOP/s. The MFU is {source}. Startup, validation and checkpoints are not included."
         )
     yield (
         "Memory: weights, gradients and optimizer state are exact. Activations are the peak of what autograd keeps for one "

@@ -81,14 +81,14 @@ class Flops:
         guider = 3 if any(map(trained, self.guider_parameters)) else 1
         return 2 * through + of_weights + 3 * self.attention + guider * self.guider
 
-    def recomputed(self, trained: Callable[[str], bool], *, blocks: bool) -> int:
+    def recomputed(self, trained: Callable[[str], bool], *, blocks: bool | Literal["selective"]) -> int:
         """Operations that the backward pass repeats to save memory: the guider's if trained, and the blocks' if ``blocks``.
 
-        They take time, but do not count towards MFU.
+        ``selective`` blocks do not repeat their attention. Repeated operations take time, but do not count towards MFU.
         """
         again = self.guider if any(map(trained, self.guider_parameters)) else 0
         if blocks:
-            again += self.attention
+            again += 0 if blocks == "selective" else self.attention
             again += sum(flops for name, flops in self.weights.items() if "transformer_blocks." in name)
         return again
 

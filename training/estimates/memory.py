@@ -1,5 +1,6 @@
 """GPU memory that training takes, item by item, computed from the model's structure alone."""
 
+import weakref
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
@@ -26,8 +27,8 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
     """What autograd keeps of ``forward()``, which calls ``model`` on the meta device. Parameters are not counted.
 
     The result depends on what is trained, because a frozen weight does not need its input. Attention is counted as its fused
-    kernel works, which keeps queries, keys and values but no matrix of tokens by tokens. The true figure is slightly higher
-    where autocast computes norms in float32.
+    kernel works, which keeps queries, keys and values but no matrix of tokens by tokens. The true figure is higher
+    where DDP trains norms, which autocast computes in float32.
     """
     saved = _Saved(model)
     by_block: list[int] = []
@@ -54,6 +55,14 @@ def transformer_activations(model: nn.Module, blocks: nn.ModuleList, forward: Ca
 def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
     """What autograd keeps of ``encoder(pixels)`` on the meta device. Parameters are not counted."""
     return _Saved(encoder).by(lambda: encoder(pixels)[0])
+
+
+def _forward_peak(forward: Callable[[], Tensor]) -> int:
+    """The most bytes that the tensors of ``forward()`` hold at one time, without gradients."""
+    live = _Live()
+    with torch.no_grad(), live:
+        forward()
+    return live.peak
 
 
 def states(
@@ -114,6 +123,22 @@ class _Saved:
             self._seen[storage._cdata] = storage
             self.nbytes += storage.nbytes()
         return tensor
+
+
+class _Live(TorchFunctionMode):
+    """Follows the memory of every result until it is freed."""
+
+    def __init__(self) -> None:
+        self._sizes: weakref.WeakKeyDictionary[torch.UntypedStorage, int] = weakref.WeakKeyDictionary()
+        self.peak = 0
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = function(*args, **(kwargs or {}))
+        if isinstance(result, Tensor):
+            storage = result.untyped_storage()
+            self._sizes[storage] = storage.nbytes()
+            self.peak = max(self.peak, sum(self._sizes.values()))
+        return result
 
 
 class _FusedAttention(TorchFunctionMode):

@@ -8,9 +8,16 @@ import torch
 
 from faceloom.errors import UserError
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
+from faceloom.training._lora.layers import add_adapter
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.estimates.flops import count_flops, forward_flops, peak_flops
-from faceloom.training.estimates.memory import Activations, encoder_activations, states, transformer_activations
+from faceloom.training.estimates.memory import (
+    Activations,
+    _forward_peak,
+    encoder_activations,
+    states,
+    transformer_activations,
+)
 from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model
 
@@ -26,9 +33,11 @@ class Machines:
     kind: str
     """GPU model, as torch or the vendor calls it, e.g. ``A800``."""
     utilisation: float
-    """Share of the peak that the GPUs sustain, including recomputation. A guess until a run has measured it."""
+    """Share of the peak that the GPUs sustain, including recomputation, so it is no MFU. A guess, unused with ``mfu``."""
     peak: float | None
     """Operations per second of one GPU; None if unknown."""
+    mfu: float | None = None
+    """The ``speed/mfu`` that a run has reported: the share of the peak without recomputation."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +61,9 @@ class StagePlan:
     memory: Mapping[str, int]
     """Peak bytes on each GPU, by item."""
     memory_otherwise: int
-    """Total bytes on each GPU if ``parallel.activation_checkpointing`` had the other value."""
+    """Total bytes on each GPU if ``parallel.activation_checkpointing`` were off, or on if it is off."""
+    mfu: float | None = None
+    """The ``speed/mfu`` that a run reports if its steps take ``step_s``."""
 
     @property
     def memory_total(self) -> int:
@@ -80,18 +91,23 @@ class TrainPlan:
         return None if None in hours else sum(hour for hour in hours if hour is not None) / 24
 
 
-def plan(config: TrainConfig, gpus: int = 1, kind: str = "A800", utilisation: float = 0.4) -> TrainPlan:
+def plan(
+    config: TrainConfig, gpus: int = 1, kind: str = "A800", utilisation: float = 0.4, mfu: float | None = None
+) -> TrainPlan:
     """What ``config`` needs on ``gpus`` GPUs of model ``kind``, computed with the model on torch's meta device.
 
-    Reads at most configuration files; those of CogVideoX-5B are built in. Raises :class:`UserError` if the global batch
-    cannot be divided into micro-batches for all GPUs, or the GPUs into replicas, and whatever
-    :func:`faceloom.training.networks.model.build_model` raises.
+    Times follow from ``mfu``, or else from ``utilisation``; see :class:`Machines`. Reads at most configuration files; those
+    of CogVideoX-5B are built in. Raises :class:`UserError` if ``mfu`` is no share, if the global batch cannot be divided into
+    micro-batches for all GPUs, or the GPUs into replicas, and whatever :func:`faceloom.training.networks.model.build_model`
+    raises.
     """
+    if mfu is not None and not 0 < mfu <= 1:
+        raise UserError(f"--mfu must be above 0 and at most 1, not {mfu:g}; write 35 % as 0.35")
     if config.batch.size % (config.batch.micro * gpus):
         raise UserError(
             f"batch.size {config.batch.size} is not a multiple of batch.micro {config.batch.micro} × {gpus} GPUs; change one"
         )
-    machines = Machines(gpus, kind, utilisation, peak_flops(kind, config.dtype))
+    machines = Machines(gpus, kind, utilisation, peak_flops(kind, config.dtype), mfu)
     before: set[str] = set()
     guided = False
     stages = []
@@ -112,7 +128,9 @@ def _plan_stage(
     """
     grid = (LATENT_HEIGHT // config.data.shrink, LATENT_WIDTH // config.data.shrink)
     dtype = {"fp32": torch.float32, "bf16": torch.bfloat16}[config.dtype]
-    model = build_model(config.model, config.codec, grid, guider=guided, device="meta").to(dtype)
+    model = build_model(config.model, config.codec, grid, guider=guided, device="meta")
+    buffers = sum(buffer.nbytes for buffer in model.buffers())  # training does not cast them
+    model = add_adapter(model, config.lora, config.model.seed).to(dtype)
     for name, parameter in model.named_parameters():
         parameter.requires_grad_(stage.trains(name))
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
@@ -126,14 +144,21 @@ def _plan_stage(
     flops = count_flops(shapes, layers, grid, model.latent_shape[0], guider, tokens)
     checkpointing = config.parallel.activation_checkpointing
     recomputed = flops.recomputed(trained.__contains__, blocks=checkpointing)
-    step_flops = config.batch.size * (flops.training(trained.__contains__) + recomputed)
-    rate = machines.peak and machines.gpus * machines.peak * machines.utilisation
+    sample_flops = flops.training(trained.__contains__)
+    mfu = machines.mfu or machines.utilisation * sample_flops / (sample_flops + recomputed)
+    rate = machines.peak and machines.gpus * machines.peak * mfu
 
-    memory = _state_bytes(config, stage, machines, model, trained, before)
-    caches, guiders = _guider_activations(model, config.batch.micro, trained)
+    memory = _state_bytes(config, stage, machines, model, trained, before) | {"position embedding": buffers}
+    caches, guiders = (
+        _guider_activations(model, config.batch.micro, trained) if stage.landmarks == "rendered" else (0, 0)
+    )
     activations = _activations(model, config.batch.micro, dtype)
-    chosen, other = activations.checkpointed, activations.kept
-    if not checkpointing:
+    block, per_channel = model.transformer.transformer_blocks[0], config.batch.micro * flops.tokens * dtype.itemsize
+    passing = _gradient_channels(block) * per_channel
+    chosen, other = activations.checkpointed + passing, activations.kept + passing
+    if checkpointing == "selective":  # the block that is being recomputed is already counted
+        chosen += (layers - 1) * block.attn1.inner_dim * per_channel
+    elif not checkpointing:
         chosen, other = other, chosen
     # The backward pass reaches the guider only after it has finished the blocks.
     peak = {"activations": chosen + caches} if chosen + caches > guiders else {"activations of the guider": guiders}
@@ -144,12 +169,13 @@ def _plan_stage(
         parameters=sum(sizes.values()),
         trained=sum(sizes[name] for name in trained),
         tokens=flops.tokens,
-        sample_flops=flops.training(trained.__contains__),
+        sample_flops=sample_flops,
         recomputed_flops=recomputed,
-        step_flops=step_flops,
-        step_s=step_flops / rate if rate else None,
+        step_flops=config.batch.size * (sample_flops + recomputed),
+        step_s=config.batch.size * sample_flops / rate if rate else None,
         memory=memory | peak,
         memory_otherwise=sum(memory.values()) + max(other + caches, guiders),
+        mfu=mfu if rate else None,
     )
     return made, trained
 
@@ -171,6 +197,8 @@ def _state_bytes(
     dtype = next(model.parameters()).dtype
     blocks = model.transformer.transformer_blocks
     memory = states(model, blocks, trained, before, dtype, shards, ema=config.ema.decay > 0)
+    if shards is None and machines.gpus > 1:  # gradients move there only with the last micro-batch
+        memory["buckets of DDP"] = memory["gradients"]
     if config.codec.codec == "vae" and (config.reference.noise or config.reference.frame != "stored"):
         guided = build_model(config.model, config.codec, model.latent_shape[2:], guider=True, device="meta").guider
         assert guided is not None
@@ -190,10 +218,20 @@ def _activations(model: PortraitModel, batch: int, dtype: torch.dtype) -> Activa
     )
 
 
+def _gradient_channels(block: Any) -> int:
+    """Channels per token that the backward pass adds at its peak: the gradients on both sides of the feed-forward GELU."""
+    last = block.ff.net[2]
+    # A trained layer has kept its input, and one gradient takes its place.
+    return int(last.in_features) * (1 if any(each.requires_grad for each in last.parameters()) else 2)
+
+
 def _guider_activations(model: PortraitModel, batch: int, trained: set[str]) -> tuple[int, int]:
-    """What the guider keeps while the transformer runs, and its peak, when it recomputes one group of frames."""
-    if not isinstance(model.guider, LandmarkGuider) or not any(name.startswith("guider.") for name in trained):
+    """What the guider keeps while the transformer runs, and its peak: if trained, when it recomputes a group of frames."""
+    if not isinstance(model.guider, LandmarkGuider):
         return 0, 0
+    if not any(name.startswith("guider.") for name in trained):
+        renders = torch.empty(batch, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
+        return 0, _forward_peak(lambda: model.landmark_latents(renders))
     encoder, group = model.guider.encoder, _drawings(batch, _GUIDER_FRAMES, model.transformer.dtype)
     cache = _cache_bytes(encoder(group)[1])
     kept = (FRAMES // (_GUIDER_FRAMES - 1) - 1) * cache  # each group but the first starts from a cache

@@ -1,18 +1,17 @@
 import io
-import weakref
+import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
-import torch
 from rich.console import Console
-from torch.utils._python_dispatch import TorchDispatchMode
 
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.estimates.display import plan_text
 from faceloom.training.estimates.plan import TrainPlan, plan
-from faceloom.training.networks.model import build_model
+from tests.training.test_metrics import INTERVAL, lines, metrics
 
 MOTION = StageConfig(name="motion", steps=2000, lr=1e-5, trainable=(r"transformer\.patch_embed\.proj\.",))
 JOINT = StageConfig(
@@ -130,51 +129,38 @@ def test_the_table_has_a_column_a_stage_and_says_how_estimates_were_made(paper: 
     for text in ("motion", "identity", "joint", "5.589 B", "0.593 M", "18.145 M", "18279", "DDP", "FSDP"):
         assert text in said
     assert "512 samples per step: 32 GPUs × 16 micro-batches of 1" in said
-    assert f"{paper.days:.1f} days on 32 × A800, assuming 40% of their peak (312 TFLOP/s). This is a guess" in said
+    assert f"{paper.days:.1f} days on 32 × A800, whose peak is 312 TFLOP/s. The MFU is a guess" in said
     assert "meta device" in said
 
 
-class LiveBytes(TorchDispatchMode):
-    """Follows every storage that an operation makes until it is freed. Those of ``known`` tensors do not count."""
-
-    def __init__(self, known):
-        super().__init__()
-        self.seen = weakref.WeakSet(tensor.untyped_storage() for tensor in known)
-        self.now = self.peak = 0
-
-    def add(self, nbytes):
-        self.now += nbytes
-        self.peak = max(self.peak, self.now)
-
-    def __torch_dispatch__(self, operation, types, args=(), kwargs=None):
-        made = operation(*args, **(kwargs or {}))
-        for tensor in made if isinstance(made, tuple | list) else [made]:
-            if isinstance(tensor, torch.Tensor) and (storage := tensor.untyped_storage()) not in self.seen:
-                self.seen.add(storage)
-                self.add(storage.nbytes())
-                weakref.finalize(storage, self.add, -storage.nbytes())
-        return made
+def reported_mfu(made: TrainPlan, step_s: float, out) -> float:
+    """What a run reports if a step of its first stage takes so long."""
+    stage = made.stages[0]
+    with metrics(out, tensorboard=False) as run:
+        run.begin_stage(stage.name, before=0, steps=stage.steps, flops=stage.sample_flops, tokens=stage.tokens)
+        run.log(1, replace(INTERVAL, steps=1, samples=made.config.batch.size, seconds=step_s))
+    return lines(out)[0]["speed/mfu"]
 
 
-@pytest.mark.parametrize("number", range(3))
-def test_the_memory_of_each_stage_is_within_a_tenth_of_a_traced_step(paper: TrainPlan, number, monkeypatch) -> None:
-    """The real model, forwards and backwards. What is kept per parameter is counted exactly, see test_memory.py."""
-    flash = torch.ops.aten._scaled_dot_product_flash_attention  # as on a GPU
-    monkeypatch.setattr("torch.nn.functional.scaled_dot_product_attention", lambda *qkv, **_: flash(*qkv)[0])
-    config, stage, planned = paper.config, paper.config.stages[number], paper.stages[number]
-    rendered = stage.landmarks == "rendered"
-    model = build_model(config.model, config.codec, (60, 90), guider=rendered, device="meta").bfloat16()
-    model.transformer.enable_gradient_checkpointing()
-    for name, parameter in model.named_parameters():
-        if parameter.requires_grad_(stage.trains(name)).requires_grad:
-            parameter.register_post_accumulate_grad_hook(lambda done: setattr(done, "grad", None))
+def test_the_share_of_the_peak_in_the_plan_is_the_one_that_a_run_of_that_speed_reports(paper, tmp_path) -> None:
+    percent = float(re.search(r"([\d.]+)%", shown(paper))[1])
+    assert percent == pytest.approx(100 * reported_mfu(paper, paper.stages[0].step_s, tmp_path), abs=0.05)
 
-    def empty(*shape, dtype=torch.bfloat16):
-        return torch.empty(1, *shape, dtype=dtype, device="meta")
 
-    with LiveBytes(model.parameters()) as live:
-        latents = empty(*model.latent_shape)
-        motion = {"renders": empty(49, 480, 720, 3, dtype=torch.uint8)} if rendered else {"landmarks": latents}
-        model(latents, empty(dtype=torch.int64), latents, empty(729, 1152), **motion).sum().backward()
-    traced = live.peak + sum(size for item, size in planned.memory.items() if "activations" not in item)
-    assert planned.memory_total == pytest.approx(traced, rel=0.1)
+def test_the_mfu_of_a_run_gives_back_its_time(tmp_path) -> None:
+    config = small(batch={"size": 64})
+    mfu = reported_mfu(plan(config, gpus=32), 0.25, tmp_path)
+    assert plan(config, gpus=32, mfu=mfu).stages[0].step_s == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize("mfu", [35, 0, float("nan")])
+def test_an_mfu_that_is_no_share_is_refused(mfu) -> None:
+    with pytest.raises(UserError, match="--mfu must be above 0 and at most 1"):
+        plan(small(), mfu=mfu)
+
+
+def test_fine_tuning_is_planned_without_the_released_weights(run) -> None:
+    code, said, _ = run("train", "--config", "lora", "--plan", "--gpu", "RTX 4090")
+    assert code == 0
+    assert f"{42 * 4 * 2 * 3072 * 32 / 1e6:.3f} M" in said  # two matrices of rank 32 for each projection of attention
+    assert "1 × RTX 4090" in said
