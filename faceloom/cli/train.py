@@ -66,6 +66,10 @@ def train(
             "--rehearse", help="Only try every stage, in RUN/rehearsal: a step, a checkpoint, a resume and a step."
         ),
     ] = False,
+    mfu: Annotated[
+        float | None,
+        typer.Option(help="With --plan: the speed/mfu that a run reported, such as 0.35. Default: a guess."),
+    ] = None,
 ) -> None:
     """Train the portrait model on datasets with latents, stage by stage, in one process or in several.
 
@@ -86,9 +90,9 @@ def train(
 
         if gpus and workers not in (None, gpus):
             typer.echo(f"note: this plan is for --gpus {gpus}; --workers {workers} has no effect on it", err=True)
-        text_console().print(plan_text(plan_of(settings, gpus or workers or 1, gpu or "A800")))
+        text_console().print(plan_text(plan_of(settings, gpus or workers or 1, gpu or "A800", mfu=mfu)))
         return
-    note_idle({"--gpus": gpus, "--gpu": gpu}, "--plan")
+    note_idle({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
     from faceloom.training._rehearsal import PASSED, rehearsal_of

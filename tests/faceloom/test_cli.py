@@ -145,13 +145,13 @@ def test_an_option_without_effect_is_told_with_what_gives_it_one_and_the_command
 
 
 def test_a_plan_is_for_as_many_gpus_as_the_run_has_workers(run, monkeypatch):
-    def plan(_settings, gpus, kind):
-        raise UserError(f"{gpus} × {kind}")
+    def plan(_settings, gpus, kind, mfu):
+        raise UserError(f"{gpus} × {kind} at {mfu}")
 
     monkeypatch.setattr("faceloom.training.estimates.plan.plan", plan)
     assert "32 × A800" in run("train", "--plan", "--ray", "--workers", "32")[2]
     assert "32 × A800" in run("train", "--plan", "--gpus", "32")[2]
-    assert "1 × H100" in run("train", "--plan", "--gpu", "H100")[2]
+    assert "1 × H100 at 0.3" in run("train", "--plan", "--gpu", "H100", "--mfu", "0.3")[2]
     assert "1 × A800" in run("train", "--plan", "--workers", "32")[2]
     told = run("train", "--plan", "--ray", "--gpus", "1", "--workers", "32")[2]
     assert "note: this plan is for --gpus 1; --workers 32 has no effect on it" in told
