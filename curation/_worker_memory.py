@@ -1,6 +1,6 @@
 """The memory to allow for a worker when pools are sized. docs/guides/building.md has the measurements."""
 
-from faceloom.curation.config import CurationConfig, FacePoolConfig, own_measures
+from faceloom.curation.config import CurationConfig, FacePoolConfig, _served, own_measures
 from faceloom.curation.footage.video import KEPT_MIB
 
 # A worker in GiB, and what each network adds. That of CUDA is a guess.
@@ -16,6 +16,11 @@ def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     return _WORKER + _TORCH * face_torch + measures, _WORKER / 2 + networks
 
 
+def measure_gib(config: CurationConfig) -> float:
+    """The host memory of a worker of the measure pool."""
+    return _WORKER / 2 + _CUDA + sum(own.memory_gib for own in _served(config))
+
+
 def face_pool(config: CurationConfig) -> FacePoolConfig:
     """``run.face``, with room for added measures and frames in those memory limits that the user has not set."""
     pool, mib = config.run.face, round(_added_gib(config) * 1024)
@@ -25,4 +30,4 @@ def face_pool(config: CurationConfig) -> FacePoolConfig:
 
 def _added_gib(config: CurationConfig) -> float:
     frames = max(0, config.run.face.kept_mib - KEPT_MIB) / 1024
-    return frames + sum(own.memory_gib for own in own_measures(config))
+    return frames + sum(own.memory_gib for own in own_measures(config) if own not in _served(config))

@@ -53,7 +53,7 @@ class ClipPoolConfig(PoolConfig):
     """Further Ray resources that a node must offer to run workers of this pool, for example ``{face_node: 0.01}``."""
     gpus: float = Field(0.0, ge=0)
     """GPUs that Ray reserves for each worker; 0.25 puts four workers on one GPU. The flow pool runs RAFT and SigLIP there,
-    and the face pool your own measures."""
+    and the face pool those measures that ``run.measure`` does not."""
     memory_mib: int = Field(gt=0)
     """Resident memory, in MiB, beyond which a worker abandons its clip. If that happens twice with one clip, the clip has
     failed. Ray's object store, which workers share, does not count."""
@@ -95,6 +95,19 @@ class FlowPoolConfig(ClipPoolConfig):
         return {**super().needs, "GPU": self.gpus}
 
 
+class MeasurePoolConfig(Section):
+    """The workers that run measures on GPUs for all face workers: ``transcript``, ``words``, and yours with ``uses_gpu``."""
+
+    gpus: float = Field(0.0, ge=0, le=1)
+    """The share of a GPU that Ray reserves for each worker that runs `transcript`, `words` and other measures with
+    `uses_gpu`. 0: they run in the face workers. A build chooses a share if it has GPUs and such measures."""
+    workers: int = Field(0, ge=0)
+    """0: as many as fit on the GPUs, or on a quarter of them if another pool uses GPUs, and into a quarter of the memory."""
+    deadline_s: float = Field(300.0, gt=0)
+    """Seconds that one window or piece of audio may take. If it takes longer, its worker is killed; the second time, the
+    clip has failed."""
+
+
 class RunConfig(Section):
     """The Ray run: its pools, its blocks, and how many clips are in progress at once."""
 
@@ -112,6 +125,7 @@ class RunConfig(Section):
     store_analysis: bool = False
     """Whether shots, faces, landmarks and the results of measures are kept in the dataset's folder ``analysis``, for
     ``build --reuse`` and ``what-if``."""
+    measure: MeasurePoolConfig = MeasurePoolConfig()
 
 
 class CurationConfig(Section):
@@ -171,6 +185,11 @@ def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConf
 def own_measures(config: CurationConfig) -> tuple[Own, ...]:
     """The measures that were added to ``config``, in the order of their names and rules."""
     return config._own
+
+
+def _served(config: CurationConfig) -> list[Own]:
+    """The measures that run in the measure pool."""
+    return [own for own in config._own if own.uses_gpu and config.run.measure.gpus]
 
 
 def declarations(config: CurationConfig | None) -> list[Declaration]:

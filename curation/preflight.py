@@ -5,7 +5,7 @@ import os
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -24,13 +24,14 @@ from faceloom.curation._pieces import Pieces, block_sizes, cut, piece_s
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
-from faceloom.curation._worker_memory import worker_gib
+from faceloom.curation._worker_memory import measure_gib, worker_gib
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.config import (
     DECLARATIONS,
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
+    _served,
     as_begun,
     built_in,
     declarations,
@@ -254,6 +255,7 @@ class PoolSizes:
 
     face: int
     flow: int
+    measure: int = 0
 
 
 def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None = None) -> PoolSizes:
@@ -263,8 +265,34 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     pools share them. If both use GPUs, the flow pool gets half of them. A number of workers set in the configuration is used
     as it is; those workers may wait for nodes to join. Unless both numbers are set, raises :class:`UserError` naming the
     missing resource if one worker of each pool does not fit. Pools shrink to the cluster's memory; ``config`` says which
-    networks their workers load, by default RAFT alone.
+    networks their workers load, by default RAFT alone. If it has measures for the measure pool, that takes its share first.
     """
+    if config is None or not (measure := _measure_workers(config, resources)):
+        return _face_and_flow(run, resources, config)
+    taken = {"GPU": measure * run.measure.gpus, "memory": measure * measure_gib(config) * 2**30}
+    left = {kind: max(0.0, amount - taken.get(kind, 0.0)) for kind, amount in resources.items()}
+    return replace(_face_and_flow(run, left, config), measure=measure)
+
+
+def _measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
+    """The size of the measure pool; 0 if there is none. Raises :class:`UserError` if the GPUs have no room for it."""
+    run, pool = config.run, config.run.measure
+    if not _served(config):
+        return 0
+    if pool.workers:
+        return pool.workers
+    gpus, of_others = resources.get("GPU", 0.0), run.face.gpus + run.flow.gpus
+    if not fits(gpus - of_others, pool.gpus):
+        raise UserError(
+            f"one worker of each pool needs {pool.gpus + of_others:g} GPU in all, but the cluster has {gpus:g}; lower "
+            "run.measure.gpus or run.flow.gpus, add nodes, or set run.measure.workers to wait for nodes to join"
+        )
+    room = [fits(gpus / 4 if of_others else gpus, pool.gpus), int(resources.get("CPU", 0.0))]
+    room += [fits(resources["memory"] / 4, measure_gib(config) * 2**30)] if "memory" in resources else []
+    return max(1, min(room))
+
+
+def _face_and_flow(run: RunConfig, resources: Mapping[str, float], config: CurationConfig | None) -> PoolSizes:
     if not (run.face.workers and run.flow.workers):
         _refuse_small_cluster(run, resources)
     cpus = resources.get("CPU", 0.0)
@@ -386,9 +414,9 @@ def idle_gpus(config: CurationConfig, resources: Mapping[str, float]) -> str | N
 def measures_on_cpus(config: CurationConfig, resources: Mapping[str, float]) -> str | None:
     """A note if an added measure could use one of the cluster's GPUs, but gets none; else None."""
     names = [own.declaration.name for own in own_measures(config) if own.uses_gpu]
-    if not names or not resources.get("GPU") or config.run.face.gpus:
+    if not names or not resources.get("GPU") or config.run.face.gpus or config.run.measure.gpus:
         return None
-    return f"the cluster has GPUs, but the measure {names[0]} runs on CPUs; add --set run.face.gpus=0.25"
+    return f"the cluster has GPUs, but the measure {names[0]} runs on CPUs; add --set run.measure.gpus=0.25"
 
 
 def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | None:

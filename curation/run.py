@@ -8,23 +8,34 @@ memory.
 import dataclasses
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 import ray
 
 from faceloom.curation._cut.finish import has_networks
 from faceloom.curation._lengths import store_lengths
+from faceloom.curation._measure_pool import measure_pool
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import ReuseTally
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, _fragment, committed, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.preflight import SAMPLE_MIB, CurationPlan, PoolSizes, _expected_samples, pool_sizes
+from faceloom.curation.preflight import (
+    SAMPLE_MIB,
+    CurationPlan,
+    PoolSizes,
+    _expected_samples,
+    _measure_workers,
+    pool_sizes,
+)
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import Statistic, own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
 from faceloom.errors import UserError
+from faceloom.runtime._service import Service
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
@@ -65,6 +76,7 @@ class Runner:
         self._watch = Watch("curate", writing(plan.out, "curate"), plan.out, report)
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
         self._undecided_s: dict[str, float] = {}
+        self._measuring: Service | None = None
 
     def run(self) -> Progress:
         """Decide every block that has no ledger fragment, then mark the dataset as complete. Returns the final progress.
@@ -95,17 +107,31 @@ class Runner:
         for block in plan.never_written:
             ray.get(self.write(block, [], []))
         if plan.blocks_left:
-            self.engine().run()
+            self._measuring = self._measure_service()
+            with self._measuring or nullcontext():
+                self.engine().run()
         self._watch.check()
         self._seal()
+
+    def _measure_service(self) -> Service | None:
+        config = self._plan.config
+        size = partial(_measure_workers, config)
+        workers = self._sizes.measure or size(ray.cluster_resources())
+        return Service(measure_pool(config, workers), size, config.run.wait_s) if workers else None
+
+    def _report(self, progress: Progress) -> None:
+        if self._measuring is not None:
+            self._measuring.add_to(progress)
+        self._watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
         """The engine with its two pools. Nothing is started yet."""
         config, run = self._plan.config, self._plan.config.run
         settings, earlier = ray.put(config), ray.put(self._earlier)
+        mailbox = [] if self._measuring is None else [self._measuring.mailbox]
 
         def face_worker() -> Any:
-            return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics, earlier)
+            return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics, earlier, *mailbox)
 
         def flow_worker() -> Any:
             encoder = self._plan.record.fingerprints.get("face_tokens")
@@ -153,7 +179,7 @@ class Runner:
             held_mib=run.held_mib,
             where=str(self._plan.out),
             progress=self.progress,
-            report=self._watch.report,
+            report=self._report,
             sizes=sizes,
             wait_s=run.wait_s,
         )

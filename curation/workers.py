@@ -18,6 +18,7 @@ from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._cut.finish import CannotLoad, FlowTools, LateFlowTools, finish
+from faceloom.curation._measure_pool import ask, patience_s
 from faceloom.curation._pipeline.allowance import extra_s, refuse_long
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.fetch import LocalSource, _Sources
@@ -49,11 +50,15 @@ class FaceWork:
     _opened: tuple[LocalSource, Probe | None, StepClock] | None = None
     """The clip that :meth:`allowance_s` opened. :meth:`decide` then need not fetch the file and read its container again."""
 
+    _clip: Clip
+    """The one that is being decided."""
     _earlier: Earlier | None = None
     _analysis: Tables | None = None
     """Of the clip that was decided last, if it is to be stored."""
 
-    def __init__(self, config: CurationConfig, all_statistics: bool = False, earlier: Earlier | None = None) -> None:
+    def __init__(
+        self, config: CurationConfig, all_statistics: bool = False, earlier: Earlier | None = None, _mailbox: Any = None
+    ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
         cv2.setNumThreads(1)
         if config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet:
@@ -63,7 +68,8 @@ class FaceWork:
         self._config = config
         self._all_statistics, self._earlier = all_statistics, earlier
         bring_to_node(face_weights(config))
-        self._tools = FaceTools.load(model_path("face_landmarker", "census"), config)
+        asking = None if _mailbox is None else lambda *request: ask(_mailbox, self._clip, *request)
+        self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, asking)
 
     @cached_property
     def _sources(self) -> _Sources:
@@ -82,7 +88,7 @@ class FaceWork:
             with clock.step("probe"):
                 probed = self._sources.probe(path)
             self._with_audio(clip, probed, clock)
-            allowed_s = extra_s(clip, probed, self._config)
+            allowed_s = extra_s(clip, probed, self._config) + patience_s(self._config)
         except Exception:
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
         self._opened = source, probed, clock
@@ -122,7 +128,7 @@ class FaceWork:
     ) -> Iterator[tuple[Decision, Draft | None]]:
         clip, config = source.clip, self._config
         pipeline = store = reuse = unused = None
-        self._analysis = None
+        self._clip, self._analysis = clip, None
         try:
             path = source.path(clock)
             with clock.step("probe"):

@@ -8,8 +8,9 @@ from faceloom.curation._networks.text_networks import LineFinder, TextFinder
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
-from faceloom.curation.config import CurationConfig, built_in, own_measures
+from faceloom.curation.config import CurationConfig, _served, built_in, own_measures
 from faceloom.curation.measure._loading.own import Ready, worker_device
+from faceloom.curation.measure._loading.served import Ask, stand_in
 from faceloom.curation.measure.sound import SoundTools
 from faceloom.curation.model_files import _embeds, _overlay_weights
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
@@ -38,8 +39,8 @@ class FaceTools:
     _embedder: Embedder | None = None
 
     @classmethod
-    def load(cls, task_file: Path, config: CurationConfig) -> "FaceTools":
-        """Open the FaceLandmarker bundle and whatever else the config asks for."""
+    def load(cls, task_file: Path, config: CurationConfig, _ask: Ask | None = None) -> "FaceTools":
+        """Open the FaceLandmarker bundle and whatever else the config asks for. ``_ask`` reaches the measure pool."""
         smirk = None
         if config.landmarks.backend == "smirk":
             from faceloom.landmarks.smirk_encoder import SmirkEncoder
@@ -50,7 +51,11 @@ class FaceTools:
         loaded: dict[str, Any] = {
             measure.name: measure.load("cpu") for measure in built_in(config).values() if measure.wanted_by
         }
-        own = tuple(each.open(worker_device()) for each in own_measures(config) if each.code is not None)
+        own = tuple(
+            stand_in(each, _ask) if _ask and each in _served(config) else each.open(worker_device())
+            for each in own_measures(config)
+            if each.code is not None
+        )
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
         for name, key in _overlay_weights(config).items():

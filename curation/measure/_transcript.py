@@ -1,7 +1,7 @@
 """The measure ``transcript``: what is said in each window, by Whisper."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,7 @@ from faceloom.curation._audio import whisper_folder
 from faceloom.curation._audio.roles import other_voice
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.transcribing import Recording, Tools
-from faceloom.curation._audio.whisper import MODEL_KEY, SCRIPTS, Whisper
+from faceloom.curation._audio.whisper import MODEL_KEY, SCRIPTS, Heard, Whisper
 from faceloom.curation.footage._hearing import heard_blocks
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
@@ -75,8 +75,10 @@ class Transcription(Measure):
 
     def load(self, device: str) -> Tools:
         """The speech detector and Whisper."""
-        finder = SpeechFinder(model_path(SPEECH_FILE, "measures.transcript"))
-        return Tools(finder, Whisper(self._folder(), device), self.language)
+        return self._tools(Whisper(self._folder(), device))
+
+    def _tools(self, whisper: Callable[[np.ndarray, str | None], Heard]) -> Tools:
+        return Tools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
 
     def __call__(self, window: Window) -> dict[str, Any]:
         """All is None without audio, and if the measure ``speaker`` has found another voice."""

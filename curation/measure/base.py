@@ -66,7 +66,7 @@ class Measure(Section):
     window_s: ClassVar[float] = 0.0
     """Seconds that a window may take, if that is more than one or two. Deadlines allow for it."""
     uses_gpu: ClassVar[bool] = False
-    """Whether a GPU makes it faster. A run then says so if it leaves GPUs idle."""
+    """Whether a GPU makes it faster. With ``run.measure.gpus``, it then runs in a pool of its own."""
     _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
     """Settings of Faceloom's own measures: what each does, and the statistics that a change of it makes stale."""
 

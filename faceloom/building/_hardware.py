@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from faceloom.config import load
-from faceloom.curation._worker_memory import worker_gib
-from faceloom.curation.config import CurationConfig, other_than_default
+from faceloom.curation._worker_memory import measure_gib, worker_gib
+from faceloom.curation.config import CurationConfig, _served, other_than_default, own_measures
 from faceloom.curation.measure._transcript import GPU_MODEL
+from faceloom.curation.preflight import _measure_workers
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
@@ -89,9 +90,29 @@ def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
 
 
 def transcript_settings(config: CurationConfig) -> dict[str, Any]:
-    """Default settings for the transcripts of a new dataset: the larger Whisper, if the face workers have GPUs."""
-    wanted = "transcript" in config.measures and config.run.face.gpus
+    """Default settings for the transcripts of a new dataset: the larger Whisper, if the user gives it GPUs.
+
+    The hardware alone does not choose it, because models are fetched before that is known, perhaps on another machine.
+    """
+    wanted = "transcript" in config.measures and (config.run.face.gpus or config.run.measure.gpus)
     return {"measures": {"transcript": {"model": GPU_MODEL}}} if wanted else {}
+
+
+def measure_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
+    """Default settings that give Faceloom's own GPU measures their pool, unless the user has divided the GPUs.
+
+    What a user's measure needs of a GPU is not known.
+    """
+    run, wanted = config.run, [own for own in own_measures(config) if own.uses_gpu]
+    divided = run.flow.workers or config.flow.device == "cpu"
+    divided = divided or any(pool.gpus or "gpus" in pool.model_fields_set for pool in (run.face, run.flow))
+    if not wanted or any(own.declaration.code for own in wanted) or divided or not hardware.total("GPU"):
+        return {}
+    room, with_flow = _room_on_a_gpu(hardware) / len(wanted), uses_gpus(config, hardware)
+    if room < 1 + with_flow or _cuda_fault(hardware):
+        return {}
+    # Alone, two workers keep a GPU busy.
+    return {"run": {"measure": {"gpus": 0.25 if with_flow and room >= 4 else 0.5 if room >= 2 else 1.0}}}
 
 
 def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
@@ -103,18 +124,23 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     """
     on_gpus = uses_gpus(config, hardware)
     face_gib, flow_gib = worker_gib(config, on_gpus)
-    gpus = config.run.flow.gpus or 1 / max(_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus else 1)
+    totals = {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
+    measuring = _measure_workers(config, totals) if totals.get("GPU") else 0
+    for_faces = hardware.without(0, measuring * measure_gib(config))
+    sharing = max(_workers_per_gpu(hardware, flow_gib), 2 if config.run.face.gpus or measuring else 1)
+    gpus = config.run.flow.gpus or 1 / sharing
     if on_gpus:
-        workers = config.run.flow.workers or max(1, fits(hardware.total("GPU"), gpus))
+        left = hardware.total("GPU") - measuring * config.run.measure.gpus
+        workers = config.run.flow.workers or max(1, fits(left, gpus))
         # Face workers set the pace, so flow workers wait for a part of their time.
         flow = min(1.0, math.ceil(_FLOW_SHARE * hardware.total("CPU") / workers * 4) / 4) or 1.0
-        for_faces = hardware.without(workers * flow, workers * flow_gib)
+        for_faces = for_faces.without(workers * flow, workers * flow_gib)
         face = _cpus(face_gib, for_faces.nodes, 1.0)
     else:
         # Pools share a core only if both have real work for it.
-        shared, for_faces = config.flow.model != "none" or config.face.encoder == "siglip", hardware
-        face = _cpus(face_gib, hardware.nodes, 0.5 if shared else 0.75)
-        flow = _cpus(flow_gib, hardware.nodes, 0.5 if shared else 0.25)
+        shared = config.flow.model != "none" or config.face.encoder == "siglip"
+        face = _cpus(face_gib, for_faces.nodes, 0.5 if shared else 0.75)
+        flow = _cpus(flow_gib, for_faces.nodes, 0.5 if shared else 0.25)
     # However small the machine is, one worker of each pool may try.
     shrink = min(1.0, max((node["CPU"] for node in hardware.nodes), default=math.inf) / (face + flow))
     pools: dict[str, dict[str, float]] = {
@@ -126,7 +152,7 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     pools["face"] |= _kept_frames(config, for_faces, face * shrink, face_gib)
     if not on_gpus:
         return {"run": pools | held}
-    if hardware.gpus and (fault := cuda_fault(hardware.gpus[0].driver)):
+    if fault := _cuda_fault(hardware):
         raise UserError(f"{fault}; or work without the GPU: --set run.flow.gpus=0")
     pools["flow"]["gpus"] = gpus
     return {"run": pools | held, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
@@ -135,12 +161,19 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
 def memory_note(config: CurationConfig, hardware: Hardware) -> str | None:
     """A note if not even one worker of each pool has the memory that it may need; else None."""
     needed, there = sum(worker_gib(config, uses_gpus(config, hardware))), hardware.total("memory") / 2**30
+    needed += measure_gib(config) if _served(config) else 0
     if not hardware.nodes or needed <= there:
         return None
     return (
         f"the workers may need {needed:g} GiB of memory, but there are {there:.1f}; if they are killed, build with --set "
         "face.encoder=none, and run `faceloom add` on a larger machine"
     )
+
+
+def _cuda_fault(hardware: Hardware) -> str | None:
+    """Why torch cannot use this machine's GPUs. Those without a driver were found by torch, or are only described."""
+    driver = hardware.gpus[0].driver if hardware.gpus else None
+    return cuda_fault(driver) if driver else None
 
 
 def _cpus(gib: float, nodes: Sequence[Mapping[str, float]], least: float) -> float:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from faceloom.building._hardware import Hardware, flow_settings, pool_settings, transcript_settings
+from faceloom.building._hardware import Hardware, flow_settings, measure_settings, pool_settings, transcript_settings
 from faceloom.config import _packaged_settings, load, values
 from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation._clip_lengths import own_frames, window_frames
@@ -54,7 +54,10 @@ class Recipe:
         if hardware is None:
             return asked
         networks = flow_settings(asked, hardware) | transcript_settings(asked) if begun is None else {}
-        return with_measures(self._loaded(defaults, networks, pool_settings(asked, hardware)), self.measures)
+        measuring = measure_settings(asked, hardware)
+        if measuring or "measures" in networks:  # both change the memory that workers need
+            asked = with_measures(self._loaded(defaults, networks, measuring), self.measures)
+        return with_measures(self._loaded(defaults, networks, measuring, pool_settings(asked, hardware)), self.measures)
 
     def crops(self, target: Target, known: ExportConfig) -> ExportConfig:
         """The sizes and the framing of the export; those of ``known`` where none are asked for."""

@@ -190,7 +190,7 @@ class Engine(Generic[ItemT, ResultT]):
             if self._all_opened and not self._open and not self._writing:
                 self._show(time.monotonic())
                 return
-            waiting = [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
+            waiting = self._awaited()
             ready, _ = ray.wait(waiting, num_returns=1, timeout=_TICK_S) if waiting else ([], [])
             for ref in ready:
                 self._came(ref)
@@ -199,6 +199,9 @@ class Engine(Generic[ItemT, ResultT]):
             if now - self._ticked >= _TICK_S:
                 self._ticked = now
                 self._tick(now)
+
+    def _awaited(self) -> list[ray.ObjectRef]:
+        return [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
 
     def _tick(self, now: float) -> None:
         """Do what is due from time to time: check deadlines, follow the cluster, report."""

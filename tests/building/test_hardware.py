@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from faceloom.building._hardware import Hardware, memory_note
 from faceloom.building._recipe import Recipe
-from faceloom.curation.preflight import pool_sizes
+from faceloom.curation.preflight import measures_on_cpus, pool_sizes
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
 
@@ -121,3 +121,34 @@ def test_a_cluster_that_has_yet_to_grow_gets_the_flow_of_gpus():
 def test_a_driver_that_is_too_old_is_named():
     with pytest.raises(UserError, match=r"535\.1, is too old .* run\.flow\.gpus=0"):
         chosen(Hardware([node(8, 32, 1)], [Gpu("A800", 81920, 81000, "535.1")]))
+
+
+@pytest.mark.parametrize("machine", [node(128, 700, 8), node(16, 45, 1)])
+@pytest.mark.parametrize("target", [None, "ltx2"])
+def test_whisper_gets_gpus_and_takes_no_face_worker(machine, target):
+    hardware = Hardware([machine])
+    config, sizes = chosen(hardware, target=target, measures=["transcript"])
+    assert sizes.face >= chosen(hardware, target=target and "musubi")[1].face
+    assert sizes.measure
+    assert sizes.measure * config.run.measure.gpus + sizes.flow * config.run.flow.gpus <= machine["GPU"]
+
+
+def test_the_advice_for_a_measure_on_cpus_costs_no_face_worker():
+    hardware = Hardware([node(128, 700, 8)])
+    config, before = chosen(hardware, "run.face.gpus=0", target="ltx2")
+    config, after = chosen(hardware, measures_on_cpus(config, {"GPU": 8}).split()[-1], target="ltx2")
+    assert after.face == before.face == 128
+    assert "turbo" in config.measures["transcript"]["model"]
+
+
+@pytest.mark.parametrize(
+    ("gpu", "overrides"),
+    [(Gpu("small", 4096, 4000, "580.65"), []), (Gpu("old", 81920, 81000, "535.1"), []), (A800, ["run.measure.gpus=0"])],
+)
+def test_whisper_stays_on_cpus_if_the_gpu_will_not_do_or_is_not_wanted(gpu, overrides):
+    assert chosen(Hardware([node(16, 45, 1)], [gpu]), *overrides, target="ltx2")[1].measure == 0
+
+
+def test_a_measure_pool_without_room_is_refused():
+    with pytest.raises(UserError, match=r"needs 0\.25 GPU in all, but the cluster has 0; lower run\.measure"):
+        chosen(Hardware([node(16, 45)]), "run.measure.gpus=0.25", target="ltx2")

@@ -10,7 +10,7 @@ from faceloom.curation._audio.said import TRANSCRIPT
 from faceloom.curation._worker_memory import face_pool, worker_gib
 from faceloom.curation.adding._columns.names import taken_names
 from faceloom.curation.adding.plan import _fitting
-from faceloom.curation.config import CurationConfig, own_measures, with_measures
+from faceloom.curation.config import CurationConfig, MeasurePoolConfig, own_measures, with_measures
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.measure._loading.own import Own
 from faceloom.curation.measure.base import Measure
@@ -21,7 +21,7 @@ from faceloom.shards._format.receipts import COLUMNS, kept_out, refuse_put_back
 from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import DatasetRecord
 
-_SETTINGS = ("measures", "run.face", "run.wait_s", "storage")
+_SETTINGS = ("measures", "run.face", "run.measure.gpus", "run.wait_s", "storage")
 """The settings of curation that apply."""
 _DECIDING = ("revision", "code", "weights", "statistics", "text_columns")
 
@@ -80,8 +80,11 @@ def prepare(
 
 def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()) -> CurationConfig:
     """The settings of ``config`` that apply, with its measures and these. Raises :class:`UserError` if one is not valid."""
+    # Here, the face pool does nothing but measure, so it takes the place of the measure pool.
+    face = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
+    run = config.run.model_copy(update={"face": face, "measure": MeasurePoolConfig()})
     # Only these, so that no network of curation counts towards a worker's memory.
-    return with_measures(CurationConfig(measures=config.measures, run=config.run, storage=config.storage), measures)
+    return with_measures(CurationConfig(measures=config.measures, run=run, storage=config.storage), measures)
 
 
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:

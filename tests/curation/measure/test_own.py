@@ -304,7 +304,7 @@ def test_pools_allow_for_the_memory_and_the_gpus_of_a_measure():
     config = added(Heavy, settings=["run.face.memory_mib=100"])
     assert worker_gib(config, False)[0] == worker_gib(added(), False)[0] + 4
     assert (face_pool(config).recycle_mib, face_pool(config).memory_mib) == (3072 + 4096, 100)
-    assert "run.face.gpus" in measures_on_cpus(config, {"GPU": 1})
+    assert "run.measure.gpus" in measures_on_cpus(config, {"GPU": 1})
     shared = added(Heavy, settings=["run.face.gpus=0.25", "run.flow.gpus=1"])
     assert measures_on_cpus(shared, {"GPU": 1}) is None
     assert pool_sizes(shared.run, {"CPU": 128, "GPU": 8}, shared) == PoolSizes(face=16, flow=4)
