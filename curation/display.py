@@ -37,7 +37,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "to do": f"{plan.blocks_left} blocks",
         "output": str(plan.out),
         "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
-        "workers": f"{sizes.face} face, {sizes.flow} flow",
+        "workers": f"{sizes.face} face, {sizes.flow} flow" + (f", {sizes.measure} measure" if sizes.measure else ""),
         "flow": flow_words(plan.config.flow),
         "models": f"to download when the run starts: {', '.join(plan.to_fetch)}" if plan.to_fetch else "all present",
         "face tokens": _FACE_TOKENS[plan.config.face.encoder],

@@ -31,7 +31,8 @@ def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *
         f"face tokens: {config.face.encoder}"
     )
     where = "GPUs" if config.run.flow.gpus else "CPUs"
-    yield f"workers: {sizes.face} face, {sizes.flow} flow on {where} (the cluster has {hardware})"
+    measure = f", {sizes.measure} measure on GPUs" if sizes.measure else ""
+    yield f"workers: {sizes.face} face, {sizes.flow} flow on {where}{measure} (the cluster has {hardware})"
 
 
 def yield_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:

@@ -99,12 +99,22 @@ class Build:
         if request.footage != request.manifest:
             refuse_foreign(request.manifest, is_manifest)
 
-    def show_plan(self) -> None:
-        """Print what :meth:`run` would do. Writes no file and downloads no model."""
+    def show_plan(self, machine: str | None = None, hours: float | None = None) -> None:
+        """Print what :meth:`run` would do, and a forecast. Writes no file and downloads no model.
+
+        ``machine`` and ``hours`` are those of the command: other hardware, and another amount of such footage.
+        """
+        from faceloom.building._forecast.display import forecast_lines
+        from faceloom.building._forecast.machines import described
+
+        other = None if machine is None else described(machine)
         with self._listed(downloads=False) as manifest:
             self._prompts.check(downloads=False)
-            self._print_plan(*self._fitted(manifest, None))
+            plan, sizes = self._fitted(manifest, None, other)
+            self._print_plan(plan, sizes, other)
             self._say(self._neighbours.plan_lines())
+            hardware = other or Hardware.of_cluster(self._request.address)
+            self._say(forecast_lines(self._request, self._options, plan, hardware, sizes, hours))
 
     def estimate(self, clips: int) -> "Budget":
         """Decide so many ``clips``, drawn from those that are left, and print the plan and what curating all will take.
@@ -127,9 +137,9 @@ class Build:
             self._say(["note: the estimate is for the dataset; the export takes more time and space"])
         return estimated
 
-    def _print_plan(self, plan: CurationPlan, sizes: PoolSizes) -> None:
+    def _print_plan(self, plan: CurationPlan, sizes: PoolSizes, other: Hardware | None = None) -> None:
         request = self._request
-        table = plan_table(plan, _foreseen.resources(request.address), sizes)
+        table = plan_table(plan, self._resources(other), sizes)
         if options := self._options:
             shape = f"; {options.size}, {options.framing}" if options.size else ""
             shape += f"; {options.selection}" if options.selection else ""
@@ -236,14 +246,21 @@ class Build:
             )
         return replace(plan, manifest=replace(plan.manifest, path=request.footage))
 
-    def _fitted(self, manifest: Path, earlier: CurationPlan | None) -> tuple[CurationPlan, PoolSizes]:
-        """Choose the settings for the hardware, and say what they are.
+    def _resources(self, other: Hardware | None) -> dict[str, float]:
+        """Ray's totals for the cluster, or for ``other`` hardware whose nodes are alike."""
+        if other is None:
+            return _foreseen.resources(self._request.address)
+        return {kind: other.total(kind) for kind in other.nodes[0]}
+
+    def _fitted(
+        self, manifest: Path, earlier: CurationPlan | None, other: Hardware | None = None
+    ) -> tuple[CurationPlan, PoolSizes]:
+        """Choose the settings for the cluster or for ``other`` hardware, and say what they are.
 
         Without an ``earlier`` plan, this one is only to be shown.
         """
-        address = self._request.address
-        resources = _foreseen.resources(address)
-        hardware, begun = Hardware.of_cluster(address), self._begun is not None
+        resources = self._resources(other)
+        hardware, begun = other or Hardware.of_cluster(self._request.address), self._begun is not None
         config = self._wanted.fitted(self._request.recipe.settings(hardware, self._begun))
         plan = self._prepared(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
         sizes = pool_sizes(config.run, resources, config)

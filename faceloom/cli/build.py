@@ -27,9 +27,11 @@ from faceloom.cli.options import (
     Trainer,
     VoiceReferences,
 )
+from faceloom.errors import UserError
 from faceloom.storage.location import location
 
 commands = typer.Typer()
+_FEWEST_HOURS, _MOST_HOURS = 0.01, 10_000_000
 
 
 @commands.command("build", epilog="Example: faceloom build ~/footage --out talks")
@@ -109,6 +111,18 @@ def build(
         ),
     ] = None,
     voice_references: VoiceReferences = False,
+    machine: Annotated[
+        str | None,
+        typer.Option(
+            "--machine",
+            metavar="KEY=VALUE,...",
+            help="With --plan: plan for other hardware, such as cores=128,gib=512,gpus=8,gpu=A800,nodes=1.",
+        ),
+    ] = None,
+    hours: Annotated[
+        float | None,
+        typer.Option("--hours", metavar="N", help="With --plan: compute the forecast for N hours of such footage."),
+    ] = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -119,6 +133,13 @@ def build(
     from faceloom.building._run import Build
     from faceloom.shards._selecting.selection import selection_of
 
+    for option, given in {"--machine": machine, "--hours": hours}.items():
+        if given is not None and (sample or not plan):
+            raise UserError(f"{option} is only for the forecast; give it with --plan, and without --sample")
+    if machine is not None and address is not None:
+        raise UserError("--machine and --address both name the hardware; leave one out")
+    if hours is not None and not _FEWEST_HOURS <= hours <= _MOST_HOURS:
+        raise UserError(f"--hours {hours:g}: give a number from {_FEWEST_HOURS} to {_MOST_HOURS}")
     if not plan:
         note_idle({"--sample": sample}, "--plan")
     request = Request(
@@ -148,6 +169,6 @@ def build(
     if plan and sample:
         job.estimate(sample)
     elif plan:
-        job.show_plan()
+        job.show_plan(machine, hours)
     else:
         job.run()

@@ -1,0 +1,111 @@
+"""The forecast of a plan, as it is printed."""
+
+from collections.abc import Iterator, Sequence
+
+from faceloom.building._forecast.footage import Footage, footage_left
+from faceloom.building._forecast.gpus import A800
+from faceloom.building._forecast.machines import gpu_of
+from faceloom.building._forecast.measured import COSTS
+from faceloom.building._forecast.pace import CORES, FACE, FLOW, GPUS, LONGEST, MEASURE, Pace, pace_of
+from faceloom.building._forecast.work import PIXELS_OF_720P, Work, curation_work, uncounted, with_export
+from faceloom.building._hardware import Hardware
+from faceloom.building._request import ExportOptions, Request
+from faceloom.curation.budget import _rounded
+from faceloom.curation.exports.targets import target_of
+from faceloom.curation.preflight import CurationPlan, PoolSizes
+from faceloom.host._plural import counted
+from faceloom.shards._format.prompts import read_prompts
+
+_REMEDIES = {
+    CORES: "more of them would help",
+    GPUS: "more of them would help, or less work for them, such as a lower flow.scale",
+    FACE: "more cores, and memory for them, would help",
+    FLOW: "more of them would help (run.flow.workers), if there is memory for them",
+    MEASURE: "more of them would help (run.measure.workers)",
+    LONGEST: "there is too little footage for all workers; --hours computes for more",
+}
+
+
+def forecast_lines(
+    request: Request,
+    options: ExportOptions | None,
+    plan: CurationPlan,
+    hardware: Hardware,
+    sizes: PoolSizes,
+    hours: float | None,
+) -> list[str]:
+    """What the clips that ``plan`` has left will take on ``hardware``, or so many ``hours`` of such footage."""
+    if (footage := footage_left(plan)) is None:
+        return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
+    footage, gpu = footage.lasting(3600 * hours) if hours else footage, gpu_of(hardware)
+    work = curation_work(footage, plan.config, gpu or A800, COSTS)
+    if request.target is not None and options is not None:
+        work = with_export(work, target_of(request.target, None), options, COSTS)
+    pace = pace_of(work, footage, hardware, plan.config.run, sizes)
+    rows = _rows(footage, work, pace)
+    if GPUS in pace.busy_s:
+        name = gpu.name if gpu else f"{A800.name}, because yours is not known"
+        rows["GPU times"] = f"from counted operations and assumed speeds for the model {name}"
+    if left_out := [*uncounted(plan.config), *_uncounted_options(request, options, plan)]:
+        rows["not counted"] = "; ".join(left_out)
+    return [
+        "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
+        *(f"  {name + ':':13}{text}" for name, text in rows.items()),
+    ]
+
+
+def _rows(footage: Footage, work: Work, pace: Pace) -> dict[str, str]:
+    length = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _time(footage.seconds)
+    size = "of unknown size, taken to be"
+    if footage.pixels_per_s:
+        size = f"with {_rounded(footage.pixels_per_s / PIXELS_OF_720P)} times the pixels of"
+    unread = f"; the mean length is assumed for {counted(footage.unread, 'clip')}" if footage.unread else ""
+    phases = {"curation": pace.curation_s, "export": pace.export_s, "start and end": pace.alone_s}
+    busy = {name: 100 * seconds / pace.curation_s for name, seconds in pace.busy_s.items() if name != LONGEST}
+    exported = f", of which the export has {_size(work.export_bytes)}" if work.export_bytes else ""
+    return {
+        "footage": f"{length}, {size} 720p at 30 fps{unread}",
+        "time": f"{_time(pace.seconds)}, or {_rounded(footage.seconds / pace.seconds)} h of footage per hour",
+        "of that": ", ".join(f"{name} {_time(seconds)}" for name, seconds in phases.items() if seconds),
+        "samples": _rounded(round(work.samples)),
+        "storage": _size(work.dataset_bytes + work.export_bytes) + exported,
+        "bottleneck": _bottleneck(work, pace),
+        "busy": ", ".join(f"{name} {share:.0f} %" for name, share in busy.items()) + " during curation",
+        "based on": f"the yield and CPU times of {COSTS.source}",
+    }
+
+
+def _bottleneck(work: Work, pace: Pace) -> str:
+    if work.closing_s > max(pace.curation_s, pace.export_s):
+        return "the end, where one process makes the prompts"
+    if pace.export_s > pace.curation_s:
+        return f"cores, in the export; {_REMEDIES[CORES]}"
+    return f"{pace.bottleneck}; {_REMEDIES[pace.bottleneck]}"
+
+
+def _uncounted_options(request: Request, options: ExportOptions | None, plan: CurationPlan) -> Iterator[str]:
+    stored = read_prompts(request.dataset)
+    captioner = stored.captioner if stored and request.captioner is None else request.captioner
+    if captioner and str(captioner).lower() != "none":
+        yield "the captioner"
+    if request.target is not None:
+        if plan.done:
+            yield "exporting the samples of earlier runs"
+        if target_of(request.target, None).speech and "transcript" not in plan.config.measures:
+            yield "transcripts"
+    caps = options.selection.limits if options and options.selection else {}
+    saving = {"--reuse": request.reuse, "--person": request.person, **caps}
+    yield from (f"what {option} saves" for option, given in saving.items() if given and option != "--take")
+
+
+def _time(seconds: float) -> str:
+    return _in_units(seconds, [(3600, "h"), (60, "min"), (1, "s")])
+
+
+def _size(size: float) -> str:
+    return _in_units(size, [(1e12, "TB"), (1e9, "GB"), (1e6, "MB")])
+
+
+def _in_units(value: float, units: Sequence[tuple[float, str]]) -> str:
+    unit, name = next((each for each in units if value >= each[0]), units[-1])
+    return f"{_rounded(value / unit)} {name}"

@@ -1,0 +1,63 @@
+"""How long work takes on some hardware. The pools work at the same time, so the busiest resource sets their pace."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.work import Work
+from faceloom.building._hardware import Hardware
+from faceloom.curation.config import RunConfig
+from faceloom.curation.preflight import PoolSizes
+
+CORES, GPUS, LONGEST = "cores", "GPUs", "the longest piece"
+FACE, FLOW, MEASURE = "face workers", "flow workers", "measure workers"
+
+
+@dataclass(frozen=True)
+class Pace:
+    """Seconds on the clock."""
+
+    busy_s: Mapping[str, float]
+    """What curation would take if only this resource counted."""
+    export_s: float
+    alone_s: float
+    """The start and the end, which more hardware does not shorten."""
+
+    @property
+    def bottleneck(self) -> str:
+        """Of curation."""
+        return max(self.busy_s, key=self.busy_s.__getitem__)
+
+    @property
+    def curation_s(self) -> float:
+        """From the first clip to the last."""
+        return self.busy_s[self.bottleneck]
+
+    @property
+    def seconds(self) -> float:
+        """Of the whole build."""
+        return self.curation_s + self.export_s + self.alone_s
+
+
+def pace_of(work: Work, footage: Footage, hardware: Hardware, run: RunConfig, sizes: PoolSizes) -> Pace:
+    """Pools that were given more workers than ``hardware`` holds count as if nodes had joined for them."""
+    pools = (sizes.face, run.face.gpus), (sizes.flow, run.flow.gpus), (sizes.measure, run.measure.gpus)
+    # A worker uses one GPU at most, and Ray fills one GPU after the other.
+    of_face, of_flow, of_measure = (workers * min(1.0, share) for workers, share in pools)
+    for_whisper = of_measure or of_face
+    gpu_s = work.flow_gpu_s + work.whisper_gpu_s
+    loads = (work.flow_gpu_s, of_flow), (work.whisper_gpu_s, for_whisper), (gpu_s, of_flow + for_whisper)
+    cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
+    face_s, at_once = work.face_s + work.whisper_gpu_s, max(1.0, work.samples)
+    busy_s = {
+        # CUDA keeps a core busy while it waits.
+        CORES: (work.face_s + work.flow_s + work.ray_s + gpu_s) / cores,
+        GPUS: max((seconds / math.ceil(gpus) for seconds, gpus in loads if seconds), default=0.0),
+        FACE: face_s / sizes.face,
+        FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once),
+        MEASURE: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
+        LONGEST: face_s * footage.longest_s / footage.seconds,
+    }
+    used = {name: seconds for name, seconds in busy_s.items() if seconds}
+    return Pace(used, work.export_s / min(cores, at_once), work.closing_s + work.fixed_s)

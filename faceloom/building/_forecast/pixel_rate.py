@@ -1,0 +1,33 @@
+"""How many pixels a video has in a second. This runs in other processes, so it imports little."""
+
+from contextlib import ExitStack
+from typing import Any
+
+from faceloom.curation.footage._length import FAULTS
+from faceloom.curation.footage._remote_length import _RANGE_BYTES
+from faceloom.curation.footage.containers import _open_stream, _pictures, open_footage
+from faceloom.errors import UserError
+from faceloom.storage.location import is_remote, location
+from faceloom.storage.transfers import plain
+
+_MOST_FPS = 240
+"""A file with a variable rate may state the ticks of its clock."""
+
+
+def pixel_rate(path: str) -> float | None:
+    """Width times height times frame rate, by the header of a local or remote file; None if that does not tell."""
+    try:
+        with ExitStack() as stack:
+            where: Any = location(path)
+            if is_remote(where):
+                file = stack.enter_context(where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)))
+                container = _open_stream(file)
+            else:
+                container = open_footage(str(where))
+            stream = _pictures(stack.enter_context(container))
+            if stream is None or stream.codec_context is None:
+                return None
+            rates = [rate for rate in (stream.average_rate, stream.guessed_rate) if rate and rate <= _MOST_FPS]
+            return float(stream.width * stream.height * rates[0]) if rates else None
+    except (*FAULTS, UserError):
+        return None

@@ -1,0 +1,131 @@
+"""The work that some footage gives under a build's settings, however many workers share it."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from faceloom.building._forecast import operations
+from faceloom.building._forecast.costs import Costs
+from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.gpus import GpuKind
+from faceloom.building._request import ExportOptions
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._sizes import area
+from faceloom.curation.exports.cutting import _has_skeleton
+from faceloom.curation.exports.targets import Target
+from faceloom.curation.measure._transcript import CPU_MODEL, GPU_MODEL
+from faceloom.shards import schema
+
+PIXELS_OF_720P = 1280 * 720 * 30
+"""In a second. Footage of unknown size counts as this."""
+_TOKEN_BYTES = 2 * schema.FACE_TOKENS * schema.FACE_DIM
+_FLOW_BYTES = 2 * schema.LATENT_FRAMES * schema.LATENT_HEIGHT * schema.LATENT_WIDTH
+_WHISPER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
+"""CPU seconds per second of audio, by bench.transcripts."""
+_SKELETON_S = 0.026 * 30
+"""CPU seconds per exported second, by bench.skeleton."""
+_TOKENS_PER_S = 4
+"""Of speech; an assumption."""
+
+
+@dataclass(frozen=True)
+class Work:
+    """Seconds of one core or, where the name says so, of one GPU."""
+
+    samples: float
+    face_s: float
+    flow_s: float
+    flow_gpu_s: float = 0.0
+    whisper_gpu_s: float = 0.0
+    ray_s: float = 0.0
+    export_s: float = 0.0
+    closing_s: float = 0.0
+    fixed_s: float = 0.0
+    dataset_bytes: float = 0.0
+    export_bytes: float = 0.0
+
+
+def curation_work(footage: Footage, config: CurationConfig, gpu: GpuKind, costs: Costs) -> Work:
+    """The work of making the dataset. ``gpu`` counts only for the pools that have GPUs in ``config``."""
+    kind, seconds, window = costs.for_trainer if config.export.sizes else costs.dataset, footage.seconds, config.window
+    window_s = window.frames / config.video.fps
+    most = min(window.most * footage.pieces, (window.per_minute or math.inf) * seconds / 60)
+    samples = min(kind.kept * seconds / window_s, most)
+    decoding_s = kind.decoding_s * (footage.pixels_per_s or PIXELS_OF_720P) / 1e9
+    audio_s = (costs.dataset if config.sound.measure else costs.for_trainer).audio_s
+    whisper_s, whisper_gpu_s = _transcribing(config, window_s, gpu)
+    flow_s, flow_gpu_s = _finishing(config, gpu, costs)
+    analysis_bytes = seconds * kind.analysis_bytes * config.run.store_analysis
+    return Work(
+        samples=samples,
+        face_s=seconds * (decoding_s + kind.analysis_s + audio_s) + samples * (kind.sample_s + whisper_s),
+        flow_s=samples * flow_s,
+        flow_gpu_s=samples * flow_gpu_s,
+        whisper_gpu_s=samples * whisper_gpu_s,
+        ray_s=seconds * kind.ray_s,
+        closing_s=samples * kind.closing_s,
+        fixed_s=kind.fixed_s,
+        dataset_bytes=samples * (kind.sample_bytes + feature_bytes(config)) + analysis_bytes,
+    )
+
+
+def with_export(work: Work, target: Target, options: ExportOptions, costs: Costs) -> Work:
+    """``work``, and a clip of the longest length for each of its samples, as far as ``--take`` has room."""
+    length, clips = target.written(options.frames[-1]), work.samples
+    if options.selection and (take := options.selection.take):
+        clips = min(clips, take.value * target.fps / length if take.unit == "s" else take.value)
+    size = target.sizes_of(options.size)[0] if options.size else (schema.WIDTH, schema.HEIGHT)
+    pixels = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * ("face" in target.parts)
+    gigapixels = clips * length * pixels / 1e9
+    poses_s = _SKELETON_S * clips * length / target.fps * _has_skeleton(target)
+    return replace(work, export_s=gigapixels * costs.export_s + poses_s, export_bytes=gigapixels * costs.export_bytes)
+
+
+def feature_bytes(config: CurationConfig) -> int:
+    """Of a sample's flow and tokens."""
+    return _FLOW_BYTES * (config.flow.model != "none") + _TOKEN_BYTES * (config.face.encoder != "none")
+
+
+def uncounted(config: CurationConfig) -> Iterator[str]:
+    """The networks and measures of ``config`` whose costs are not known."""
+    counted = {"speaker", "transcript"} if _whisper_of(config) else {"speaker"}
+    yield from (f"the measure {name}" for name in config.measures if name not in counted)
+    used = {
+        "SMIRK": config.landmarks.backend == "smirk",
+        "MTCNN": config.census.detector != "blazeface",
+        "SyncNet": bool(config.sound.syncnet),
+        "the search for text": bool(config.text.wanted_by),
+    }
+    yield from (name for name in used if used[name])
+
+
+def _finishing(config: CurationConfig, gpu: GpuKind, costs: Costs) -> tuple[float, float]:
+    """The CPU and GPU seconds of a sample in the flow pool."""
+    flow, face = config.flow, config.face
+    cpu_s, gpu_s = costs.face_s + costs.statistics_s * (flow.model != "none"), 0.0
+    raft = operations.raft(flow, costs.width, costs.frames)
+    if config.run.flow.gpus and flow.device != "cpu":
+        gpu_s += gpu.seconds(raft, tensor_cores=flow.dtype in ("tf32", "bf16"))
+    else:
+        cpu_s += costs.raft_s * raft.flop / 1e12
+    faces = (face.encoder == "siglip") * (costs.faces if face.per == "shot" else 1.0)
+    if config.run.flow.gpus and face.device != "cpu":
+        return cpu_s, gpu_s + faces * gpu.seconds(operations.siglip())
+    return cpu_s + faces * costs.siglip_s, gpu_s
+
+
+def _transcribing(config: CurationConfig, window_s: float, gpu: GpuKind) -> tuple[float, float]:
+    """The CPU and GPU seconds of a window's words."""
+    if (model := _whisper_of(config)) is None:
+        return 0.0, 0.0
+    if config.run.measure.gpus or config.run.face.gpus:
+        return 0.0, gpu.seconds(operations.whisper(model, _TOKENS_PER_S * window_s))
+    return _WHISPER_S[model] * window_s, 0.0
+
+
+def _whisper_of(config: CurationConfig) -> str | None:
+    """None also for a model whose costs are not known."""
+    if "transcript" not in config.measures:
+        return None
+    model = str(config.measures["transcript"].get("model", CPU_MODEL))
+    return model if model in _WHISPER_S else None

@@ -1,0 +1,123 @@
+"""What ``build --plan`` says of time and storage."""
+
+import re
+from dataclasses import replace
+
+import pytest
+import ray
+
+from faceloom.building import _run
+from faceloom.building._footage import list_footage
+from faceloom.building._forecast.footage import footage_left
+from faceloom.building._forecast.pixel_rate import pixel_rate
+from faceloom.building._recipe import Recipe
+from faceloom.curation.preflight import prepare
+from faceloom.host import installation, machine
+from faceloom.storage.location import location
+from tests import videos
+from tests.building.forecast.test_pace import COSTS
+
+NODE = "cores=128,gib=1000,gpus=8,gpu=A800"
+SMALL, LARGE = 64 * 48 * 10, 128 * 96 * 5
+
+
+@pytest.fixture(scope="module")
+def footage(tmp_path_factory):
+    """6 s with few pixels, and 2 s with more."""
+    folder = tmp_path_factory.mktemp("footage")
+    videos.write(folder / "a.mp4", [videos.numbered(at % 30) for at in range(60)], rate=10)
+    videos.write(folder / "b.mp4", [videos.numbered(at, 96, 128) for at in range(10)], rate=5)
+    return folder
+
+
+@pytest.fixture
+def plan(run, footage, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.building._forecast.display.COSTS", COSTS)
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
+
+    def printed(*options, of=footage):
+        code, told, errors = run("build", of, "--out", tmp_path / "out", "--plan", *options)
+        assert code == 0, errors
+        return told
+
+    return printed
+
+
+def row(told, name):
+    return re.search(rf"^  {name}: +(.*)", told, re.MULTILINE)[1]
+
+
+def test_a_described_machine_gets_the_plan_that_it_would_make_itself(plan, monkeypatch):
+    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: None)
+    from_afar = plan("--machine", NODE, "--hours", 1000)
+    monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "12.8")
+    monkeypatch.setattr(_run._foreseen, "nodes", lambda _: [{"CPU": 128.0, "GPU": 8.0, "memory": 700.0 * 2**30}])
+    monkeypatch.setattr(machine, "gpus", lambda: [machine.Gpu("NVIDIA A800-SXM4-80GB", 81920, 81000, "580.1")] * 8)
+    assert plan("--hours", 1000) == from_afar
+    assert "computed, not measured" in from_afar
+    assert row(from_afar, "footage").startswith("1,000.0 h")
+    assert row(from_afar, "storage").endswith(" TB")
+    assert not row(from_afar, "bottleneck").startswith("GPUs")
+
+
+def test_the_users_settings_count(plan):
+    told = plan("--machine", NODE, "--hours", 1000, "--set", "flow.scale=1", "--set", "flow.dtype=fp32")
+    assert row(told, "bottleneck").startswith("GPUs")
+
+
+def test_an_export_counts_and_what_does_not_is_named(plan):
+    told = plan("--machine", NODE, "--for", "ltx2", "--set", "text.look=true", "--max-per-source", "1min")
+    assert re.search(r"workers: .* \d+ measure on GPUs", told)
+    assert "export" in row(told, "of that")
+    assert "export" in row(told, "storage")
+    assert row(told, "not counted") == "the search for text; what --max-per-source saves"
+
+
+def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
+    monkeypatch.setattr(_run, "_PLANNED_FILES", 1)
+    assert re.fullmatch(r"12 s, .*assumed for 1 clip", row(plan(), "footage"))
+
+
+def test_footage_that_cannot_be_read_has_no_forecast(plan, tmp_path):
+    (broken := tmp_path / "broken.mp4").write_bytes(b"no video")
+    assert "no forecast: no clip that is left has a known length" in plan(of=broken)
+    assert pixel_rate(str(broken)) is None
+
+
+@pytest.mark.parametrize("piece_s", [60, 0])
+def test_videos_count_by_their_length_until_they_are_decided(footage, tmp_path, piece_s):
+    list_footage(footage, tmp_path / "m.parquet")
+    config = Recipe(overrides=[f"video.piece_s={piece_s}", "run.block_clips=1"]).settings()
+    whole = prepare(config, tmp_path / "m.parquet", tmp_path / "out")
+    for done, expected in (((), (8, 6, (3 * SMALL + LARGE) / 4)), ((0,), (2, 2, LARGE))):
+        left = footage_left(replace(whole, done=frozenset(done)))
+        assert (left.seconds, left.longest_s, left.pixels_per_s) == pytest.approx(expected)
+    assert footage_left(replace(whole, done=frozenset({0, 1}))) is None
+
+
+def test_the_size_of_a_remote_video(footage, s3):
+    location("s3://footage/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
+    assert (pixel_rate("s3://footage/a.mp4"), pixel_rate("s3://footage/gone.mp4")) == (SMALL, None)
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ("--machine cores=8", "give it with --plan"),
+        ("--plan --sample 5 --hours 3", "without --sample"),
+        ("--plan --machine cores=8 --address local", "leave one out"),
+        ("--plan --hours nan", "give a number from"),
+        ("--plan --machine gpus=8", "how many cores"),
+        ("--plan --machine cores=0", "cores must be a whole number from 1"),
+        ("--plan --machine cores=8,gib=1TB", "gib must be a whole number"),
+        ("--plan --machine cores=8,cores=9", "given twice"),
+        ("--plan --machine cpus=8", "'cpus' is none of cores"),
+        ("--plan --machine cores=8,gpu=8*A800", "gpu must be one of A800"),
+    ],
+)
+def test_refusals(run, footage, tmp_path, options, cause):
+    code, _, errors = run("build", footage, "--out", tmp_path / "out", *options.split())
+    assert code
+    assert cause in errors
+    assert not (tmp_path / "out").exists()

@@ -1,0 +1,105 @@
+"""The forecast's arithmetic, against a model of a node that was worked out apart from it."""
+
+from dataclasses import replace
+
+import pytest
+
+from faceloom.building._forecast.costs import BuildCosts, Costs
+from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.gpus import A800
+from faceloom.building._forecast.machines import described, gpu_of
+from faceloom.building._forecast.pace import pace_of
+from faceloom.building._forecast.work import Work, curation_work, with_export
+from faceloom.building._hardware import Hardware
+from faceloom.building._recipe import Recipe
+from faceloom.building._request import ExportOptions
+from faceloom.curation.config import RunConfig
+from faceloom.curation.exports.targets import target_of
+from faceloom.curation.preflight import PoolSizes
+from faceloom.host.machine import Gpu
+from faceloom.shards._selecting.selection import selection_of
+
+# An hour gives 767 samples of 3.4 MB, for 0.65 core hours of face work and 0.7 CPU s each in the flow pool.
+FREE = BuildCosts(*[0] * 10)
+KIND = replace(FREE, kept=767 * 49 / 12 / 3600, analysis_s=0.65, sample_bytes=1.58e6)
+COSTS = Costs("", KIND, KIND, 720, 49, 0.25, 0, statistics_s=0.7, raft_s=0, siglip_s=8, export_s=40, export_bytes=5e7)
+FOOTAGE = Footage(1000 * 3600, 60_000, 60, None)
+NODE, WORKSTATION = "cores=128,gpus=8,gpu=A800", "cores=16,gib=64,gpu=RTX 4090"
+
+
+def work_of(*settings, machine="cores=8", target=None, footage=FOOTAGE, costs=COSTS):
+    return curation_work(footage, Recipe(target, overrides=settings).settings(described(machine)), A800, costs)
+
+
+@pytest.mark.parametrize(
+    ("machine", "workers", "dtype", "scale", "hours_per_hour", "gpus_busy", "bottleneck"),
+    [
+        (NODE, (96, 32), "fp32", 1, 20, 1, "GPUs"),
+        (NODE, (96, 32), "tf32", 1, 50, 1, "GPUs"),
+        (NODE, (96, 32), "tf32", 0.5, 140, 0.75, "face workers"),
+        (f"{NODE},nodes=4", (480, 32), "fp32", 1, 57, 0.72, "flow workers"),
+        (WORKSTATION, (12, 2), "fp32", 1, 4.3, 0.9, "GPUs"),
+        (WORKSTATION, (12, 4), "fp32", 0.5, 17, 0.9, "GPUs"),
+    ],
+)
+def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpus_busy, bottleneck):
+    hardware = described(machine)
+    settings = f"flow.dtype={dtype}", f"flow.scale={scale}", f"run.flow.gpus={hardware.total('GPU') / workers[1]}"
+    config = Recipe(overrides=settings).settings(hardware)
+    work = curation_work(FOOTAGE, config, gpu_of(hardware), COSTS)
+    pace = pace_of(work, FOOTAGE, hardware, config.run, PoolSizes(*workers))
+    # In that model, even the bottleneck is idle for up to a tenth of the time.
+    assert FOOTAGE.seconds / pace.seconds == pytest.approx(hours_per_hour, rel=0.1)
+    assert pace.busy_s["GPUs"] / pace.seconds == pytest.approx(gpus_busy, abs=0.11)
+    assert pace.bottleneck == bottleneck
+    assert work.dataset_bytes == pytest.approx(2.6e12, rel=0.01)
+
+
+def test_pools_share_the_cores_and_the_phases_follow_each_other():
+    work = Work(100, face_s=600, flow_s=180, ray_s=20, export_s=80, closing_s=3, fixed_s=7)
+    rest = described("cores=8"), RunConfig(), PoolSizes(8, 8)
+    pace = pace_of(work, Footage(600, 10, 60, None), *rest)
+    assert (pace.bottleneck, pace.seconds) == ("cores", 100 + 10 + 10)
+    pace = pace_of(work, Footage(600, 2, 400, None), *rest)
+    assert (pace.bottleneck, pace.seconds) == ("the longest piece", 400 + 10 + 10)
+
+
+def test_siglip_counts_for_each_shot_or_sample():
+    for per, seconds in {"shot": 0.7 + 2, "sample": 0.7 + 8}.items():
+        assert work_of(f"face.per={per}").flow_s == pytest.approx(767_000 * seconds)
+    assert work_of("face.encoder=none", "flow.model=none").flow_s == 0
+
+
+def test_limits_on_windows_bound_the_samples():
+    assert (work_of("window.per_minute=2").samples, work_of("window.most=1").samples) == (120_000, 60_000)
+
+
+def test_decoding_grows_with_the_pixels():
+    costs = replace(COSTS, dataset=replace(FREE, decoding_s=4))
+    assert work_of(footage=Footage(100, 2, 60, 5e7), costs=costs).face_s == pytest.approx(20)
+
+
+def test_gpus_take_whisper_from_the_face_workers():
+    on_cpus, on_gpus = work_of(target="ltx2"), work_of(target="ltx2", machine=NODE)
+    assert on_gpus.face_s == pytest.approx(0.65 * FOOTAGE.seconds)
+    assert on_cpus.face_s - on_gpus.face_s == pytest.approx(0.66 * KIND.kept * FOOTAGE.seconds)
+    assert on_gpus.whisper_gpu_s > on_cpus.whisper_gpu_s == on_gpus.flow_gpu_s == 0
+
+
+@pytest.mark.parametrize(("take", "clips"), [(None, 1000), ("200samples", 200), ("81s", 16)])
+def test_an_export_counts_by_its_pixels(take, clips):
+    options = ExportOptions((81,), "720p", "auto", selection_of(take=take))
+    work = with_export(Work(1000, 0, 0), target_of("musubi", None), options, COSTS)
+    gigapixels = clips * 81 * 1280 * 720 / 1e9
+    assert (work.export_s, work.export_bytes) == pytest.approx((40 * gigapixels, 5e7 * gigapixels))
+
+
+def test_gpus_are_known_by_the_names_of_their_driver_and_of_ray():
+    def named(*names):
+        kind = gpu_of(Hardware([], [Gpu(name, None, None, None) for name in names]))
+        return kind and kind.name
+
+    assert named("NVIDIA A100-SXM4-80GB") == "A100"
+    assert named("NVIDIA H100 80GB HBM3", "NVIDIA GeForce RTX 4090") == "RTX 4090"
+    assert named("NVIDIA RTX A4000") is named("Tesla T4", "NVIDIA L40") is None
+    assert gpu_of(Hardware([{"CPU": 8}, {"GPU": 1, "accelerator_type:L4": 1}])).name == "L4"
