@@ -15,6 +15,7 @@ from typing import Any
 import ray
 
 from faceloom.curation._cut.finish import has_networks
+from faceloom.curation._cut.shared_tokens import Fields, with_tokens
 from faceloom.curation._lengths import store_lengths
 from faceloom.curation._measure_pool import measure_pool
 from faceloom.curation._pipeline.reuse import Earlier
@@ -223,8 +224,10 @@ class Runner:
         run = self._plan.record.config_fingerprint
         decisions, samples = _distinct(decisions, samples)
         root, config = str(self._plan.out.absolute()), self._plan.config
+        encoder = self._plan.record.fingerprints.get("face_tokens")
+        share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
         return _write_block.remote(
-            root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config)
+            root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config), share
         )
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
@@ -330,13 +333,15 @@ def _write_block(
     storage: StorageConfig,
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
+    share: Callable[..., Iterator[tuple[str, Fields]]] | None = None,
 ) -> int:
     """Write the files of one block, the ledger fragment last. Returns the size of the shard in bytes.
 
-    Samples are fetched one at a time.
+    Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens.
     """
     kept = [decision.clip.clip_id for decision in decisions if isinstance(decision.outcome, Kept)]
-    folder, fields = location(root), ((key, ray.get(ref)) for key, ref in zip(kept, samples, strict=True))
+    folder, refs = location(root), dict(zip(kept, samples, strict=True))
+    fields = share(kept, lambda key: ray.get(refs[key])) if share else ((key, ray.get(refs[key])) for key in kept)
     with attempts(storage):
         layer = write_layer(folder, part, BASE_LAYER, fields)
         write_telemetry(folder, part, decisions)

@@ -72,7 +72,7 @@ def prepare(dataset: Path, layer: str, source: str | None = None, overrides: Seq
         deciding, made_by = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}, prints["flow"]
     else:
         deciding = {
-            "face": config.face.model_dump(mode="json", exclude={"device"}),
+            "face": config.face.model_dump(mode="json", exclude={"device", "per"}),
             "flow": {"threads": config.flow.threads},
             "encoder_fingerprint": prints["face_tokens"],
         }
@@ -80,7 +80,8 @@ def prepare(dataset: Path, layer: str, source: str | None = None, overrides: Seq
     record = LayerRecord(layer=layer, complete=False, config=deciding, fingerprint=made_by, base=base.checksum)
     # A run that was stopped before its first part, perhaps because it was too slow, may go on with other settings.
     record, done = resumed(dataset, base, before if has_parts(dataset, layer) else None, record, how_to_replace(layer))
-    in_base = before is None and prints.items() <= base.fingerprints.items()
+    borrowed = layer != FLOW_LAYER and base.config.get("face", {}).get("per") == "shot"
+    in_base = before is None and not borrowed and prints.items() <= base.fingerprints.items()
     return AddPlan(config, dataset, base, record, done, in_base)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from faceloom.building._hardware import GPU_FLOW
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.building._takedown import Beside
 from faceloom.config import leaves, load, values
@@ -46,15 +47,16 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         )
     usual_values = leaves(values(recipe.settings()))
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
-    on_cpus = load(CurationConfig, "quick").flow.model_copy(update={"device": was.flow.device})
-    whole_flow = was.flow not in (CurationConfig().flow, on_cpus) and was.flow.model != "none"
+    flows = load(CurationConfig, "quick").flow, CurationConfig().flow.model_copy(update=GPU_FLOW)
+    of_hardware = was.flow in [flow.model_copy(update={"device": was.flow.device}) for flow in flows]
+    whole_flow = not of_hardware and was.flow.model != "none"
     # A build that an earlier version began has the windows of its day, which would undo --frames.
     not_asked = _NOT_ASKED + _OF_LENGTHS * bool(was.export.seconds and not was.export.frames)
     overrides = [
         f"{key}={_as_typed(value)}"
         for key, value in leaves(values(was)).items()
         if not key.startswith(not_asked)
-        if (value != usual_values.get(key) and not (key.startswith("flow.") and was.flow == on_cpus))
+        if (value != usual_values.get(key) and not (key.startswith("flow.") and of_hardware))
         or (whole_flow and key in ("flow.scale", "flow.iterations"))
     ]
     return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))

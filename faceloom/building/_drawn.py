@@ -34,7 +34,9 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
         if not (samples := _spread(dataset, record)):
             return
         words = _loaded(Words(model=model))
-        drawn = [each.clip_id for each in samples if words(StoredWindow(dataset, each))["drawn"] > _DRAWN]
+        # A face is drawn throughout its shot, so borrowed tokens will do.
+        scores = {each.clip_id: words(StoredWindow(dataset, each, borrows=True))["drawn"] for each in samples}
+        drawn = [clip_id for clip_id, score in scores.items() if score > _DRAWN]
     except Exception as error:  # the build is finished, and must say so
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
         return

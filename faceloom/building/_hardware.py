@@ -89,6 +89,11 @@ def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     return {"flow": {key: value for key, value in cheap.items() if key != "device"}}
 
 
+def face_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
+    """Default settings for the face tokens of a new dataset. On CPUs, SigLIP for each sample would take half the time."""
+    return {"face": {"per": "shot"}} if config.face.encoder == "siglip" and not uses_gpus(config, hardware) else {}
+
+
 def transcript_settings(config: CurationConfig) -> dict[str, Any]:
     """Default settings for the transcripts of a new dataset: the larger Whisper, if the user gives it GPUs.
 

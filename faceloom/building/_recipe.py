@@ -5,7 +5,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from faceloom.building._hardware import Hardware, flow_settings, measure_settings, pool_settings, transcript_settings
+from faceloom.building._hardware import (
+    Hardware,
+    face_settings,
+    flow_settings,
+    measure_settings,
+    pool_settings,
+    transcript_settings,
+)
 from faceloom.config import _packaged_settings, load, values
 from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation._clip_lengths import own_frames, window_frames
@@ -24,6 +31,8 @@ NAME = "build"
 """The name of the packaged config."""
 SPEAKER_RULES = {"max_listening_s": MOST_LISTENING_S, "max_overlap_s": MOST_OVERLAP_S}
 """The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
+_FOR_TRAINERS = {"preset": "ultrafast", "crf": 13}
+"""Trainers mostly read a clip once, to cache its latents, so time counts for more than bytes. See bench.presets."""
 _LONGEST_S = 10.0
 """The longest clip that is looked for."""
 
@@ -53,7 +62,9 @@ class Recipe:
         asked = with_measures(self._loaded(defaults), self.measures)
         if hardware is None:
             return asked
-        networks = flow_settings(asked, hardware) | transcript_settings(asked) if begun is None else {}
+        networks: dict[str, Any] = {}
+        if begun is None:
+            networks = flow_settings(asked, hardware) | face_settings(asked, hardware) | transcript_settings(asked)
         measuring = measure_settings(asked, hardware)
         if measuring or "measures" in networks:  # both change the memory that workers need
             asked = with_measures(self._loaded(defaults, networks, measuring), self.measures)
@@ -109,6 +120,7 @@ class Recipe:
             "min_frames": own_frames(written[0], target.fps, fps),
         }
         export = {"seconds": round(written[-1] / target.fps, 4), "frames": written, "fps": target.fps}
+        tree["sample_video"] |= _FOR_TRAINERS
         tree |= {
             "flow": {"model": "none"},
             "face": {"encoder": "none"},

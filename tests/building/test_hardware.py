@@ -33,6 +33,14 @@ def test_cpus_get_the_cheaper_flow_and_real_tokens():
     assert (config.face.encoder, sizes.face, sizes.flow) == ("siglip", 2, 2)
 
 
+def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
+    cpus = Hardware([node(2, 16)])
+    assert chosen(cpus)[0].face.per == "shot"
+    assert chosen(cpus, "face.encoder=patches")[0].face.per == "sample"
+    assert chosen(Hardware([node(16, 64, 1)], [A800]))[0].face.per == "sample"
+    assert Recipe().settings(cpus, begun={"face": {"encoder": "siglip"}}).face.per == "sample"
+
+
 @pytest.mark.parametrize(
     ("overrides", "config", "flow"),
     [(["flow.scale=1"], None, (1, 4, 1)), (["flow.iterations=8"], None, (0.3333, 8, 1)), ([], "cpu", (0.3333, 4, 1))],

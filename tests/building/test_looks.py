@@ -61,6 +61,8 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path):
         clip: blank_sample(clip) | unread | {"face_tokens.npy": own.repeat(FACE_TOKENS, axis=0)}
         for clip, own in zip(CLIPS, tokens, strict=True)
     }
+    for clip in CLIPS[1:]:  # their videos cannot be decoded, so only these tokens can give a score
+        samples[clip]["meta.json"] |= {"face_tokens_from": CLIPS[0].clip_id}
     record = write_dataset(tmp_path / "set", [[Decision(clip, Kept()) for clip in CLIPS]], samples)
     record.model_copy(update={"fingerprints": tokens_fingerprint(config.face)}).save(tmp_path / "set")
     (told,) = drawn_lines(tmp_path / "set", config)

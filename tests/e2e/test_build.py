@@ -66,7 +66,7 @@ def test_the_result_counts_what_is_in_the_files(built):
 def test_the_export_is_compressed_as_the_build_chose(built):
     clips = list((built[0] / "out/export").rglob("*.mp4"))
     assert clips
-    assert all(b" subme=2 " in clip.read_bytes() and b" crf=11.0 " in clip.read_bytes() for clip in clips)  # veryfast
+    assert all(b" subme=0 " in clip.read_bytes() and b" crf=13.0 " in clip.read_bytes() for clip in clips)  # ultrafast
 
 
 def test_the_text_file_beside_a_video_is_the_prompt_of_its_clips(built):

@@ -20,7 +20,7 @@ from faceloom.shards._deriving.layer_work import whole_video
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.schema import _TOKENS_FROM, BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
 from faceloom.storage import transfers
 
 _TOKENS = "face_tokens.npy"
@@ -68,9 +68,13 @@ def with_speakers(root: Path, part: int, samples: Sequence[StoredSample]) -> lis
 
 
 class StoredWindow(Window):
-    """The sample's own frames, without those that only repeat the last one. Each field is read at its first use."""
+    """The sample's own frames, without those that only repeat the last one. Each field is read at its first use.
 
-    def __init__(self, root: Path, sample: StoredSample) -> None:
+    Face tokens that are those of another sample count only if the window ``borrows``.
+    """
+
+    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
+        self._borrows = borrows
         self._root, self._sample, self._statistics = root, sample, sample.statistics
         self._meta = self._read(sample.entries["meta.json"])
         self.fps, self.length = float(self._meta["fps"]), int(self._meta["n_valid"])
@@ -92,6 +96,8 @@ class StoredWindow(Window):
         if fingerprint not in self._sample.tokens:
             return None
         layer, entry = self._sample.tokens[fingerprint]
+        if layer == BASE_LAYER and _TOKENS_FROM in self._meta and not self._borrows:
+            return None
         return np.array(self._read(entry, layer))
 
     def _audio_start_s(self) -> float:

@@ -5,7 +5,7 @@ import pytest
 from faceloom.config import load
 from faceloom.curation.adding.plan import pool_size, prepare
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.preflight import stand_in_note
+from faceloom.curation.preflight import stand_in_note, tokens_fingerprint
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training.config import EncodeConfig
@@ -38,6 +38,13 @@ def test_another_flow_than_that_of_a_build_sees_every_frame(dataset, overrides, 
 
 def test_a_dataset_does_not_choose_the_model_to_download(dataset):
     assert prepare(dataset, "face-tokens").config.face.siglip_model == "google/siglip-so400m-patch14-384"
+
+
+@pytest.mark.parametrize(("face", "finished"), [({}, True), ({"per": "shot"}, False)])
+def test_samples_that_share_tokens_can_get_their_own(dataset, face, finished):
+    prints = tokens_fingerprint(CurationConfig(face={"encoder": "siglip"}).face)
+    DatasetRecord.load(dataset).model_copy(update={"config": {"face": face}, "fingerprints": prints}).save(dataset)
+    assert prepare(dataset, "face-tokens").finished == finished
 
 
 def test_settings_may_change_until_the_first_part_is_committed(dataset):

@@ -101,6 +101,17 @@ def test_no_window_spans_a_jump_cut(select, talk):
     assert [first >= 25 for first, _ in spans(select(cut))] == [True, True]
 
 
+def test_no_sample_borrows_a_face_from_before_a_jump_cut(tools, talk, tmp_path):
+    clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", [*talk[-72:], *talk[:40]], rate=FPS)))
+    now = settings("face.per=shot", "window.frames=13", "window.min_frames=13", "sample_video.preset=ultrafast")
+    pipeline = ClipPipeline(clip, tools, now, StepClock())
+    selection = pipeline.decide(probe(clip.path))
+    assert [first >= 72 for first, _ in spans(selection)] == [False, False, True]
+    assert len({each.lane for each in selection.chosen}) == 1
+    lenders = [pipeline.cut(each, StepClock()).meta.get("face_tokens_from") for each in selection.chosen]
+    assert lenders == [None, clip.clip_id, None]
+
+
 def test_no_window_spans_a_wipe_to_later_in_the_talk(select, talk):
     frames = np.concatenate([talk[:25], talk[48:]])
     for step in range(7):  # from the left, across the man

@@ -1,8 +1,11 @@
 """A second cut takes from the first what is the same, gives the bytes of a fresh one, and trusts nothing else."""
 
+import json
 import shutil
+import tarfile
 from collections import Counter
 from dataclasses import dataclass, replace
+from functools import partial
 from types import SimpleNamespace
 
 import numpy as np
@@ -12,8 +15,10 @@ from faceloom import config as configs
 from faceloom.curation import run, workers
 from faceloom.curation._cut import drafts, finish
 from faceloom.curation._cut.read_ahead import read_ahead
+from faceloom.curation._cut.shared_tokens import with_tokens
 from faceloom.curation._features.face_tokens import PatchTokens
 from faceloom.curation._pipeline.reuse import Earlier
+from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
@@ -21,7 +26,7 @@ from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import _table_bytes, make_folder
-from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from tests import videos
 from tests.curation.datasets import record_of
@@ -112,13 +117,51 @@ def first(counting, man, tmp_path_factory):
     )
     made, root = cut(clip), folder / "dataset"
     assert len(made.samples) == 2
+    commit(made, root)
+    return SimpleNamespace(clip=clip, cut=made, root=root)
+
+
+def commit(made, root, share=None):
     make_folder(root)
     decisions = [replace(made.decisions[0], _analysis=made.analysis), *made.decisions[1:]]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run.ray, "get", lambda value: value)
-        run._write_block._function(str(root), 0, decisions, made.samples, "run", CurationConfig().storage)
+        run._write_block._function(str(root), 0, decisions, made.samples, "run", CurationConfig().storage, share=share)
     record_of(1, fingerprints=made.fingerprints, shards=(read_layer_file(root, 0),)).save(root)
-    return SimpleNamespace(clip=clip, cut=made, root=root)
+
+
+@pytest.fixture(scope="module")
+def sharing(first, tmp_path_factory):
+    """The first build again, with one face per shot."""
+    made, root = cut(first.clip, "face.per=shot"), tmp_path_factory.mktemp("sharing") / "dataset"
+    commit(made, root, partial(with_tokens, config=CurationConfig(), planned=None))
+    return SimpleNamespace(cut=made, root=root, keys=[each.clip.clip_id for each in made.decisions])
+
+
+def test_the_samples_of_a_shot_store_the_tokens_of_the_first(first, sharing):
+    with tarfile.open(tar_path(sharing.root, 0)) as tar:
+        stored = {member.name: tar.extractfile(member).read() for member in tar}
+    (lender, borrower), own = sharing.keys, first.cut.samples
+    assert sharing.cut.calls["tokens"] == 1
+    assert stored[f"{borrower}.face_tokens.npy"] == own[0]["face_tokens.npy"] != own[1]["face_tokens.npy"]
+    assert json.loads(stored[f"{borrower}.meta.json"]) == json.loads(own[1]["meta.json"]) | {"face_tokens_from": lender}
+    assert stored[f"{borrower}.face.jpg"] == own[1]["face.jpg"]
+    assert {name: stored[f"{lender}.{name}"] for name in own[0]} == own[0]
+
+
+def test_the_next_sample_lends_its_tokens_if_the_first_has_failed(first, sharing):
+    found = dict(with_tokens(["second", "third"], lambda _: sharing.cut.samples[1], CurationConfig(), None))
+    assert found["second"] == first.cut.samples[1]
+    assert found["third"]["face_tokens.npy"] == found["second"]["face_tokens.npy"]
+    assert json.loads(found["third"]["meta.json"])["face_tokens_from"] == "second"
+
+
+def test_borrowed_tokens_are_never_taken_for_the_samples_own(first, sharing):
+    again = cut(first.clip, reuse=sharing.root)
+    assert (again.samples, again.calls) == (first.cut.samples, {"tokens": 1})
+    ((_, samples),) = stored_samples(sharing.root, DatasetRecord.load(sharing.root), [0])
+    for_measures = [StoredWindow(sharing.root, each).face_tokens(PatchTokens.fingerprint) for each in samples]
+    assert [each is None for each in for_measures] == [False, True]
 
 
 def test_unchanged_windows_need_no_decoder_no_encoder_and_no_network(first):
