@@ -35,13 +35,13 @@ def counted(make, use):
 
 def raft():
     network, config = on_meta(raft_large), flow.FlowConfig(device="cuda")
-    with mock.patch.object(flow, "load_raft", lambda *_: loaded(network)):
+    with mock.patch.object(flow, "load_raft", side_effect=lambda *_: loaded(network)):
         return counted(lambda: flow.FlowEstimator(config, Path()), lambda made: list(made.pairs(FRAMES[:3])))
 
 
 def tokens():
     network = real_siglip(layers=1)
-    with mock.patch.object(face_tokens, "load_siglip", lambda *_: loaded(network)):
+    with mock.patch.object(face_tokens, "load_siglip", side_effect=lambda *_: loaded(network)):
         return counted(lambda: face_tokens.SiglipTokens("", "cuda"), lambda made: made(FACE))
 
 
@@ -85,7 +85,7 @@ def test_raft_reads_nothing_back_but_its_flow():
 def pretrained(kind, folder):
     """A context in which ``kind.from_pretrained`` gives the network of ``folder`` with fake weights."""
     network = kind.from_pretrained(folder)
-    return mock.patch.object(kind, "from_pretrained", lambda *_, **__: (loaded(network), {"missing_keys": []}))
+    return mock.patch.object(kind, "from_pretrained", side_effect=lambda *_, **__: (loaded(network), {"missing_keys": []}))
 
 
 def transcribing(folder):

@@ -44,7 +44,7 @@ def stepped(name):
 @pytest.mark.parametrize("name", [*FEW, *(pytest.param(name, marks=pytest.mark.slow) for name in REAL)])
 def test_a_step_asks_of_the_gpu_what_was_planned(name):
     trial, (counts, planned) = TRIALS[name], stepped(name)
-    print(f"peak {counts.peak / GIB:.2f} GiB, planned {planned.memory_total / GIB:.2f}")
+    print(f"peak {counts.peak / GIB:.2f} GiB, planned {planned.memory_total / GIB:.2f}")  # noqa: T201
     assert planned.memory_total == pytest.approx(counts.peak, rel=0.05)
     assert set(counts.flops) == {torch.bfloat16}
     assert counts.waits == {"read stage.py": 2}, "the losses and the norm, after the last micro-batch"
@@ -82,7 +82,7 @@ def test_selective_checkpointing_trades_the_output_of_attention_for_its_second_p
 def test_validation_leaves_room_for_the_whole_transformer_on_24_gb(name, tmp_path):
     trial = TRIALS[name]
     counts = on_fake_gpu(trial.validate, tmp_path)
-    print(f"peak {counts.peak / GIB:.2f} GiB")
+    print(f"peak {counts.peak / GIB:.2f} GiB")  # noqa: T201
     assert set(counts.flops) == {torch.bfloat16}
     assert counts.peak < 8 * GIB, "the other blocks need 10 GiB, and a VAE of the real depth up to 3 more"
 
@@ -90,5 +90,5 @@ def test_validation_leaves_room_for_the_whole_transformer_on_24_gb(name, tmp_pat
 @pytest.mark.slow
 def test_the_validation_of_fine_tuning_fits_24_gb(tmp_path):
     counts = on_fake_gpu(TRIALS["real-lora-on-1"].validate, tmp_path)
-    print(f"peak {counts.peak / GIB:.2f} GiB")
+    print(f"peak {counts.peak / GIB:.2f} GiB")  # noqa: T201
     assert counts.peak < ROOM_OF_24_GB

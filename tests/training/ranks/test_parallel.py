@@ -306,7 +306,7 @@ def test_compiled_blocks_train_as_plain_ones_do(tmp_path: Path, strategy: Strate
 
 
 def compiled_selective_rank(strategy: Strategy) -> Any:
-    """The losses in bf16, and the operators of each backward graph."""
+    """Losses and norms in bf16, and the operators of each backward graph."""
     graphs, compile_inductor = [], torch.compile
 
     def backward(graph, _inputs):
@@ -316,14 +316,15 @@ def compiled_selective_rank(strategy: Strategy) -> Any:
     backend = aot_autograd(fw_compiler=nop, bw_compiler=backward, partition_fn=min_cut_rematerialization_partition)
     torch.compile = lambda model, **options: compile_inductor(model, backend=backend, **options)
     config = ParallelConfig(compile=True, activation_checkpointing="selective")
-    return train_rank(strategy, config, SAMPLES, MOTION, torch.bfloat16)[0], graphs
+    return train_rank(strategy, config, SAMPLES, MOTION, torch.bfloat16)[:2], graphs
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
 def test_compiled_blocks_checkpoint_selectively(tmp_path: Path, strategy: Strategy) -> None:
-    ((losses, graphs),) = run_ranks(tmp_path, 1, compiled_selective_rank, strategy, timeout_s=300)
+    (((losses, norms), graphs),) = run_ranks(tmp_path, 1, compiled_selective_rank, strategy, timeout_s=300)
     assert losses == pytest.approx(bare(MOTION)[0], rel=2e-2)
+    assert norms == pytest.approx(bare(MOTION)[1], rel=2e-2)
     assert graphs
     for operators in graphs:
         assert "aten.addmm.default" in operators, "linear layers are computed again"

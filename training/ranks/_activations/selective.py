@@ -3,6 +3,7 @@
 Attention is half of a block's operations, and its output is no larger than the block's input.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -22,11 +23,11 @@ _ATTENTION = [
 def checkpoint_selectively(block: nn.Module) -> None:
     """Make ``block`` keep only its inputs and the output of attention. Its parameters keep their names."""
     # diffusers would checkpoint around the compiled block, but the compiler must know what is kept.
-    block.forward = partial(_checkpointed, block)
+    block.forward = partial(_checkpointed, block.forward)
 
 
-def _checkpointed(block: nn.Module, *inputs: Any, **named: Any) -> Any:
-    return checkpoint(type(block).forward, block, *inputs, use_reentrant=False, context_fn=_contexts, **named)
+def _checkpointed(forward: Callable[..., Any], *inputs: Any, **named: Any) -> Any:
+    return checkpoint(forward, *inputs, use_reentrant=False, context_fn=_contexts, **named)
 
 
 def _contexts() -> Any:
