@@ -85,7 +85,9 @@ def test_raft_reads_nothing_back_but_its_flow():
 def pretrained(kind, folder):
     """A context in which ``kind.from_pretrained`` gives the network of ``folder`` with fake weights."""
     network = kind.from_pretrained(folder)
-    return mock.patch.object(kind, "from_pretrained", side_effect=lambda *_, **__: (loaded(network), {"missing_keys": []}))
+    return mock.patch.object(
+        kind, "from_pretrained", side_effect=lambda *_, **__: (loaded(network), {"missing_keys": []})
+    )
 
 
 def transcribing(folder):

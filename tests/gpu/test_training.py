@@ -1,6 +1,6 @@
 """Steps and validation on fake GPUs, at the real width and length. The slow cases also have the real depth.
 
-``pytest -m slow -rP`` shows the peaks that the manual quotes.
+``pytest -m slow -rP`` shows the peaks.
 """
 
 from dataclasses import replace

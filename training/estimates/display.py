@@ -67,8 +67,8 @@ def _lines(plan: TrainPlan) -> Iterator[str]:
         )
     yield (
         "Memory: weights, gradients and optimizer state are exact. Activations are the peak of what autograd keeps for one "
-        "micro-batch, computed on torch's meta device with fused attention. CUDA itself, memory fragmentation and validation "
-        "videos come on top."
+        "micro-batch, computed on torch's meta device with fused attention. CUDA itself and memory fragmentation come on "
+        "top. Validation is not included."
     )
 
 
