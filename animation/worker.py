@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 import cv2
-import ray
 
 from faceloom.animation.animate import Animator, animate, prepare
 from faceloom.animation.animate_config import AnimateConfig
@@ -16,6 +15,7 @@ from faceloom.animation.pairs import Row
 from faceloom.animation.results import Outcome
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
+from faceloom.runtime._gpus import gpu_actor
 from faceloom.runtime.failures import Failure
 
 
@@ -64,5 +64,5 @@ class PairAnimator:
             return Outcome(row, None, failure, time.monotonic() - began), None
 
 
-AnimateWorker: Any = ray.remote(PairAnimator)
+AnimateWorker: Any = gpu_actor(PairAnimator)
 """:class:`PairAnimator` as a Ray actor. ``animate`` is called with ``num_returns=2``, as the engine requires."""

@@ -14,6 +14,7 @@ from faceloom.evaluation.metrics import METRICS, Metric, Mode
 from faceloom.evaluation.networks import load_networks, present, why_absent
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.video import VideoReport, measure, start
+from faceloom.host._gpu_errors import GpuError
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.runtime.subprocesses import apart
@@ -38,7 +39,8 @@ def evaluate(
     """Measure all ``pairs``. ``say`` receives one line per video.
 
     If a video cannot be read, crashes its process or takes too long, its report has a failure and no measures. Raises
-    :class:`UserError` if MediaPipe's models are not available, or if a network that the user supplied cannot be loaded.
+    :class:`UserError` if MediaPipe's models are not available, a network that the user supplied cannot be loaded, or a GPU
+    fails.
     """
     wanted = {*modes, *(["truth"] if any(pair.truth is not None for pair in pairs) else [])}
     metrics = tuple(metric for metric in METRICS.values() if metric.mode in wanted)
@@ -49,6 +51,8 @@ def evaluate(
     prepare = partial(start, task_file, frozenset(available), frozenset(modes), config)
     reports = []
     for pair, report in zip(pairs, apart(measure, pairs, workers, config.deadline_s, prepare), strict=True):
+        if isinstance(report, GpuError):
+            raise report
         if report is None:
             report = VideoReport(pair.name, f"its process crashed, or took more than {config.deadline_s:g} s")
         reports.append(_complete(report, metrics, available))

@@ -25,6 +25,7 @@ from faceloom.evaluation.networks import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.similarity import face_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
+from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, summary
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.block_means import block_means, in_blocks
 
@@ -156,12 +157,14 @@ def start(task_file: Path, available: Collection[str], modes: Collection[Mode], 
     _measurer = Measurer(FaceTracker(task_file), load_networks(available, config.device), modes, config)
 
 
-def measure(pair: Pair) -> VideoReport:
-    """The report on one result. For a bad file, it has a failure. Call :func:`start` first."""
+def measure(pair: Pair) -> VideoReport | GpuError:
+    """The report on one result, or the error of a GPU. For a bad file, the report has a failure. Call :func:`start` first."""
     assert _measurer is not None
     try:
         return _measurer.measure(pair)
-    except (VideoError, UserError) as error:
-        return VideoReport(pair.name, str(error))
     except Exception as error:  # a decoder or a model may raise anything; the other videos must go on
+        if gpu_is_at_fault(error):
+            return GpuError(f"the GPU has failed ({summary(error)}); fix it or lower workers, and run this again")
+        if isinstance(error, VideoError | UserError):
+            return VideoReport(pair.name, str(error))
         return VideoReport(pair.name, f"{type(error).__name__}: {error}")

@@ -10,6 +10,7 @@ import ray
 
 from faceloom.curation.captions._captioning import Answer, Captioning, Work, answer_of
 from faceloom.curation.captions.sources import Sample, _find_model
+from faceloom.runtime._gpus import gpu_actor
 from faceloom.runtime._runner import Runner
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
@@ -30,7 +31,7 @@ class _Captioner:
         return answer_of(self._source, sample), None
 
 
-_CaptionWorker: Any = ray.remote(_Captioner)
+_CaptionWorker: Any = gpu_actor(_Captioner)
 
 
 class ModelRunner(Runner[Sample, Answer]):
