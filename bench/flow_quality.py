@@ -5,8 +5,8 @@
 Samples are taken from the sources in turn, and each gives one latent frame, chosen at random. Each
 setting computes its pooled foreground flow. The table has Pearson's correlation over all cells with that of RAFT at full
 size with 12 iterations, and its mean among the samples whose reference has less than 0.25 px of mean flow. Besides the
-packaged configs ``cpu`` and ``quick``, ``--try`` takes ``cpu`` with other keys of the section ``flow``. ``bench.cost``
-measures the time.
+packaged configs ``cpu``, ``quick`` and ``build``, ``--try`` takes ``cpu`` with other keys of the section ``flow``.
+``bench.cost`` measures the time.
 
 A reference takes 15 to 30 CPU seconds; ``--cache`` keeps them.
 """
@@ -48,7 +48,7 @@ def main() -> None:
     given = parser.parse_args()
     torch.set_num_threads(1)
     cv2.setNumThreads(1)
-    settings = {f"--config {name}": load(CurationConfig, name).flow for name in ("cpu", "quick")}
+    settings = {f"--config {name}": load(CurationConfig, name).flow for name in ("cpu", "quick", "build")}
     for keys in given.tried:
         settings[keys] = load(CurationConfig, "cpu", [f"flow.{key}" for key in keys.split(",")]).flow
 

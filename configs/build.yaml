@@ -37,6 +37,8 @@ curate:
   beside:
     captions: true               # default false; a text file with a video's name is its caption
     downloads: true              # default false; a download's .info.json gives its licence and address
+  flow:
+    every: 4                     # default 1; RAFT takes one step for each latent frame
   face:
     encoder: siglip              # default patches
   run:

@@ -76,7 +76,7 @@ def uses_gpus(config: CurationConfig, hardware: Hardware) -> bool:
 
 
 def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
-    """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``quick``.
+    """Default settings for the flow of a new dataset: without GPUs, the cheaper one of the packaged config ``build``.
 
     There, whoever chooses a scale or iterations gets RAFT on every frame, and the other setting from the config ``cpu``.
     """
@@ -85,7 +85,7 @@ def flow_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
     if uses_gpus(config, hardware):
         return {"flow": GPU_FLOW}
     chosen = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
-    cheap = other_than_default(load(CurationConfig, "cpu" if chosen else "quick"))["flow"]
+    cheap = other_than_default(load(CurationConfig, "cpu" if chosen else "build"))["flow"]
     return {"flow": {key: value for key, value in cheap.items() if key != "device"}}
 
 

@@ -29,7 +29,7 @@ def chosen(hardware, *overrides, **options):
 
 def test_cpus_get_the_cheaper_flow_and_real_tokens():
     config, sizes = chosen(Hardware([node(2, 16)]))
-    assert (config.flow.scale, config.flow.iterations, config.flow.every) == (0.3, 3, 2)
+    assert (config.flow.scale, config.flow.iterations, config.flow.every) == (0.3, 3, 4)
     assert (config.face.encoder, sizes.face, sizes.flow) == ("siglip", 2, 2)
 
 
