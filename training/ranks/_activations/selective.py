@@ -3,12 +3,10 @@
 Attention is half of a block's operations, and its output is no larger than the block's input.
 """
 
-from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 import torch
-from torch import nn
+from diffusers.models.transformers.cogvideox_transformer_3d import CogVideoXBlock
 from torch.utils.checkpoint import checkpoint, create_selective_checkpoint_contexts
 
 # torch chooses among these by device and dtype.
@@ -20,14 +18,15 @@ _ATTENTION = [
 ]
 
 
-def checkpoint_selectively(block: nn.Module) -> None:
+def checkpoint_selectively(block: CogVideoXBlock) -> None:
     """Make ``block`` keep only its inputs and the output of attention. Its parameters keep their names."""
     # diffusers would checkpoint around the compiled block, but the compiler must know what is kept.
-    block.forward = partial(_checkpointed, block.forward)
+    block.__class__ = _Block
 
 
-def _checkpointed(forward: Callable[..., Any], *inputs: Any, **named: Any) -> Any:
-    return checkpoint(forward, *inputs, use_reentrant=False, context_fn=_contexts, **named)
+class _Block(CogVideoXBlock):  # type: ignore[misc]
+    def forward(self, *inputs: Any, **named: Any) -> Any:
+        return checkpoint(super().forward, *inputs, use_reentrant=False, context_fn=_contexts, **named)
 
 
 def _contexts() -> Any:
