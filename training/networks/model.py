@@ -103,7 +103,7 @@ class PortraitModel(nn.Module):
             raise ValueError("the model was built without its landmark guider")
         if renders.is_cuda and len(renders) > 1 and not torch.is_grad_enabled():
             # Guidance doubles the batch, and two videos at once would not fit a GPU of 24 GB beside the transformer.
-            return torch.cat([self.landmark_latents(each) for each in renders.split(1)])
+            return torch.cat([self.landmark_latents(each[None]) for each in renders])
         pixels = renders.permute(0, 4, 1, 2, 3).float().div_(127.5).sub_(1)
         latents: Tensor = self.guider(pixels)
         return latents.transpose(1, 2)
