@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 import av
 
 from faceloom.curation.footage.containers import packets_of
-from faceloom.curation.footage.seeking import settling_s
+from faceloom.curation.footage.seeking import _LEADS_S, settling_s
 
 SPARING_CODEC = "h264"
 """Others do not say as surely that no picture is made of another: HEVC's upper temporal layers may need those below."""
@@ -23,9 +23,7 @@ def chosen_pictures(
         return
     chosen, given, exact = set(ticks), 0, not seek
     try:
-        if seek:
-            container.seek(ticks[0], stream=stream)
-        for packet in packets_of(container, stream):
+        for packet in _packets_for(container, stream, ticks[0]) if seek else packets_of(container, stream):
             needed = packet.pts is None or packet.pts in chosen
             stream.codec_context.skip_frame = "DEFAULT" if needed else "NONREF"
             for picture in stream.decode(packet):
@@ -39,3 +37,32 @@ def chosen_pictures(
                         return
     except av.FFmpegError:
         return
+
+
+def _packets_for(
+    container: av.container.InputContainer, stream: av.VideoStream, tick: int
+) -> Iterator["av.Packet[av.VideoStream]"]:
+    """The packets from the last key frame by ``tick`` on, if that is found.
+
+    A transport stream has no index. There, the packets before ``tick`` are searched, which is far cheaper than decoding them.
+    """
+    if container.format.name != "mpegts":
+        container.seek(tick, stream=stream)
+        yield from packets_of(container, stream)
+        return
+    assert stream.time_base is not None
+    for lead_s in filter(None, _LEADS_S):
+        container.seek(tick - round(lead_s / stream.time_base), stream=stream)
+        packets = packets_of(container, stream)
+        held: list[av.Packet[av.VideoStream]] = []
+        for packet in packets:
+            if packet.is_keyframe and packet.pts is not None and packet.pts <= tick:
+                held = [packet]
+            elif held:
+                held.append(packet)
+            if packet.dts is None or packet.dts >= tick:
+                break
+        if held:
+            yield from held
+            yield from packets
+            return

@@ -4,9 +4,9 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.footage import containers
+from faceloom.curation.footage import containers, frame_skipping
 from faceloom.curation.footage.video import FrameReader, probe
-from tests.videos import write
+from tests.videos import numbered, write
 
 
 def pan(frames):
@@ -25,6 +25,8 @@ INTRA_REFRESH = {"x264-params": "keyint=20:intra-refresh=1:bframes=0", "preset":
         ("open_gop.mkv", "libx264", {"x264-params": "open-gop=1:b-adapt=0", "crf": "23"}),
         ("mpeg2.mpg", "mpeg2video", {"g": "15", "bf": "2"}),
         ("mpeg4.ts", "mpeg4", None),
+        ("intra_refresh.ts", "libx264", INTRA_REFRESH),
+        ("open_gop.ts", "libx264", {"x264-params": "open-gop=1:b-adapt=0", "crf": "23"}),
     ],
 )
 def test_a_reading_may_begin_at_any_frame(tmp_path, name, codec, options):
@@ -50,3 +52,15 @@ def test_a_late_frame_is_read_without_decoding_the_start(tmp_path, monkeypatch, 
     monkeypatch.setattr("faceloom.curation.footage.frame_skipping.packets_of", counted)
     next(FrameReader(probed).frames([380]))
     assert 0 < len(packets) < 150
+
+
+@pytest.mark.parametrize("first", [30, 74, 75, 76, 420, 450])
+def test_a_transport_stream_is_decoded_from_the_nearest_key_frame_at_the_first_try(tmp_path, monkeypatch, first):
+    frames = [numbered(at % 40) for at in range(460)]
+    probed = probe(str(write(tmp_path / "a.ts", frames, gop=75, options={"sc_threshold": "0"})))
+    expected = list(FrameReader(probed).frames(range(460)))[first : first + 4]
+    decoded, packets_for = [], frame_skipping._packets_for
+    monkeypatch.setattr(frame_skipping, "_packets_for", lambda *a: (decoded.append(p) or p for p in packets_for(*a)))
+    monkeypatch.delattr(FrameReader, "_thoroughly")
+    np.testing.assert_array_equal(list(FrameReader(probed).frames(range(first, first + 4))), expected)
+    assert len(decoded) < first % 75 + 10
