@@ -47,7 +47,8 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         )
     usual_values = leaves(values(recipe.settings()))
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
-    flows = load(CurationConfig, "build").flow, CurationConfig().flow.model_copy(update=GPU_FLOW)
+    unchosen = CurationConfig().flow  # in settings that were made before the hardware was known
+    flows = unchosen, load(CurationConfig, "build").flow, unchosen.model_copy(update=GPU_FLOW)
     of_hardware = was.flow in [flow.model_copy(update={"device": was.flow.device}) for flow in flows]
     whole_flow = not of_hardware and was.flow.model != "none"
     # A build that an earlier version began has the windows of its day, which would undo --frames.

@@ -69,3 +69,8 @@ def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
     monkeypatch.setattr(_advice, "_best", lambda *_: [1 / 0])
     (line,) = _advice.advice_lines(SimpleNamespace(dataset=None), Recipe().settings(), None)
     assert line == "note: no other settings were tried: division by zero"
+
+
+@pytest.mark.parametrize("hardware", [None, Hardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])
+def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
+    assert not recipe_of(Path("old/dataset"), Recipe().settings(hardware)).overrides
