@@ -1,6 +1,6 @@
 # The recipe of `faceloom build`: every second of every person that passes the rules. All thresholds have their defaults.
 # `faceloom settings build` prints it as a build fits it to your hardware and to --for. `faceloom curate --config build`
-# takes it as it stands, with the flow that a build has without a GPU.
+# takes it as it stands, with the flow and the face tokens that a build has without a GPU.
 extends: quick
 curate:
   video:
@@ -41,6 +41,7 @@ curate:
     every: 4                     # default 1; RAFT takes one step for each latent frame
   face:
     encoder: siglip              # default patches
+    per: shot                    # default sample; the samples of a person in one shot share their tokens
   run:
     store_analysis: true         # default false; for `build --reuse` and `what-if`
   measures:
