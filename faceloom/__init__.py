@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from faceloom._compat.names import install
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 install()
 
