@@ -17,6 +17,7 @@ import re
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import pairwise
 from pathlib import Path
 from types import UnionType
@@ -295,9 +296,13 @@ def _count_as_set(section: Section, chosen: Mapping[str, Any]) -> None:
     section.model_fields_set.intersection_update(chosen)
 
 
+_parse_yaml = lru_cache(maxsize=16)(load_yaml)
+"""A build reads its recipe again for each setting that it fits or suggests."""
+
+
 def _read_yaml(path: Path) -> dict[str, Any]:
     try:
-        tree = load_yaml(path.read_bytes(), str(path))
+        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path)))
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except yaml.YAMLError as error:

@@ -4,11 +4,14 @@ A PReLU has one slope per channel. XNNPACK then calls its kernel once per pixel,
 repeated along a row of the picture, it calls it once per row. That saves a tenth of the face mesh's time.
 """
 
+from functools import lru_cache
+
 import flatbuffers
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
 
+@lru_cache(maxsize=1)  # takes longer than loading the model, which a process may do several times
 def with_wide_slopes(model: bytes) -> bytes:
     """The ``.tflite`` file ``model`` with slopes ``[1, W, C]`` in place of ``[1, 1, C]``."""
     parsed = schema.ModelT.InitFromPackedBuf(model, 0)

@@ -54,9 +54,10 @@ class StatisticColumns(Mapping[str, npt.NDArray[np.float64]]):
     def __init__(self, ledger: pa.Table, config: CurationConfig | None = None) -> None:
         known = statistics_under(config)
         self._ledger = ledger.select([name for name in ledger.column_names if name in known])
+        self._names = frozenset(self._ledger.column_names)  # Arrow would list them anew for each lookup
 
     def __getitem__(self, name: str) -> npt.NDArray[np.float64]:
-        if name not in self._ledger.column_names:
+        if name not in self._names:
             raise KeyError(name)
         return _floats(self._ledger, name)
 

@@ -8,6 +8,7 @@ them, so that ``--help`` answers at once. Exit codes: 0 for success, 1 if a chec
 import signal
 import sys
 from collections.abc import Sequence
+from functools import cache
 from typing import Annotated, Any
 
 import typer
@@ -110,9 +111,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def _run(arguments: Sequence[str] | None) -> None:
     try:
-        command = typer.main.get_command(app)
-        _show_plain_flags(command)
-        command(arguments, prog_name="faceloom")
+        _build_command()(arguments, prog_name="faceloom")
     except UserError as error:
         _complain("error", str(error))
         sys.exit(2)
@@ -131,6 +130,13 @@ def _run(arguments: Sequence[str] | None) -> None:
         told = reason(error)
         _complain("error", told if remedy(error) in told else f"{told}; {remedy(error)}")
         sys.exit(2)
+
+
+@cache
+def _build_command() -> Any:
+    command = typer.main.get_command(app)
+    _show_plain_flags(command)
+    return command
 
 
 def _show_plain_flags(command: Any) -> None:
