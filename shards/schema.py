@@ -120,7 +120,8 @@ _TOKENS_FROM = "face_tokens_from"
 _JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 
 _BFLOAT16 = "bfloat16"
-_BFLOAT16_EXPONENT = np.uint16(0x7F80)  # all ones: infinity or NaN
+_EXPONENTS = {_BFLOAT16: np.uint16(0x7F80), "float16": np.uint16(0x7C00)}
+"""All ones mean infinity or NaN. ``np.isfinite`` does not know bfloat16, and is slow on float16."""
 _TENSOR = "data"  # the name of the one tensor in a .safetensors field
 
 _MAGIC = {".mp4": (4, b"ftyp"), ".jpg": (0, b"\xff\xd8\xff")}
@@ -246,9 +247,10 @@ def _check_array(field: Field, value: Any) -> None:
     if value.dtype != dtype or not field.fits(value.shape):
         shape = ", ".join("any" if length is None else str(length) for length in field.shape or ())
         raise ValueError(f"{field.name}: expected {dtype} [{shape}], got {value.dtype} {list(value.shape)}")
-    finite = np.isfinite(value) if value.dtype.kind == "f" else True
-    if field.dtype == _BFLOAT16:
-        finite = value & _BFLOAT16_EXPONENT != _BFLOAT16_EXPONENT
+    if exponent := _EXPONENTS.get(str(field.dtype)):
+        finite = value.view(np.uint16) & exponent != exponent
+    else:
+        finite = np.isfinite(value) if value.dtype.kind == "f" else True
     if not np.all(finite):
         raise ValueError(f"{field.name}: holds a value that is not finite")
 
