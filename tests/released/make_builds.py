@@ -1,6 +1,7 @@
 """Makes what ``test_builds.py`` opens, with the code of a release: ``python -m tests.released.make_builds CHECKOUT COMMIT``.
 
 ``finished/`` is a whole build for musubi-tuner. ``unfinished/`` is the same build, as a kill after its first block leaves it.
+``make_reviewed.py`` adds the rest.
 
 The archive shows the man of the demo, from scikit-video (BSD-3-Clause).
 """
@@ -76,11 +77,12 @@ def _fill(folder: Path, environment: dict[str, str]) -> None:
         shutil.copytree(folder / "finished", folder / "unfinished", ignore=later)
         run.send_signal(signal.SIGCONT)
     assert run.returncode == 0
+    subprocess.run([*python, Path(__file__).with_name("make_reviewed.py")], cwd=folder, env=environment, check=True)
 
 
 def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     name = Path(member.name).name
-    if name in ("man.mp4", "telemetry") or name.startswith("driver."):  # logs and leases name the machine
+    if name in ("man.mp4", "telemetry", "heartbeats") or name.startswith("driver."):  # logs and leases name the machine
         return None
     member.uid = member.gid = 0
     member.uname = member.gname = ""

@@ -1,4 +1,4 @@
-"""The builds that 70fac04 left, which have no stored analysis. ``make_builds.py`` made them.
+"""The builds that 70fac04 and c807b59b left; the first has no stored analysis. ``make_builds.py`` made them.
 
 Where a test says that content has changed, and it was meant to, see ``test_released.py``.
 """
@@ -24,10 +24,10 @@ FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
 DATASET = FINISHED / "dataset"
 
 
-@pytest.fixture(autouse=True)
-def _unpacked(tmp_path, monkeypatch):
+@pytest.fixture(autouse=True, params=["70fac04", "c807b59b"])
+def _unpacked(request, tmp_path, monkeypatch):
     """Into the working folder, since the manifest names the footage by a relative path."""
-    unpack(Path(__file__).with_name("70fac04.tar.xz"), tmp_path)
+    unpack(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)
     shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
     monkeypatch.chdir(tmp_path)
 
@@ -54,6 +54,7 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_the_audit_page_a
     assert "third.mp4" in page.read_text()
 
 
+@pytest.mark.parametrize("_unpacked", ["70fac04"], indirect=True)
 def test_it_keeps_its_prompts_until_it_gets_an_option_for_them(run):
     assert "prompts: 2 with the default text; 1 different text" in done(run(*BUILD, "--out", FINISHED))
     record, videos = DatasetRecord.load(DATASET), files(FINISHED, "*.mp4")
@@ -76,6 +77,7 @@ def test_its_ledger_is_queried(run):
     ]
 
 
+@pytest.mark.parametrize("_unpacked", ["70fac04"], indirect=True)  # test_reviewed.py has the later release
 def test_its_samples_can_be_dropped_and_a_build_inherits_that(run):
     old = shutil.copytree(FINISHED, Path("old"))
     decide(old / "dataset", "drop", "second.mp4")

@@ -1,6 +1,6 @@
-"""The commands, flags and settings of 70fac04 still work, and mean the same. ``interface.py`` wrote the lists.
+"""The commands, flags and settings of the releases still work, and mean the same. ``interface.py`` wrote the lists.
 
-A better default for a new build is allowed. Then change its line in ``70fac04.settings.txt``, in the same commit.
+A better default for a new build is allowed. Then change its line in each ``*.settings.txt``, in the same commit.
 """
 
 from pathlib import Path
@@ -11,9 +11,16 @@ import typer
 
 from tests.released.interface import BUILDS, REQUIRED, commands, facts_of, settings
 
+RELEASES = ("70fac04", "c807b59b")
 
-def released(kind):
-    return set(Path(__file__).with_name(f"70fac04.{kind}.txt").read_text().splitlines())
+
+@pytest.fixture(scope="module")
+def todays_settings():
+    return set(settings())
+
+
+def released(release, kind):
+    return set(Path(__file__).with_name(f"{release}.{kind}.txt").read_text().splitlines())
 
 
 def breaks(then, now):
@@ -23,12 +30,14 @@ def breaks(then, now):
     return lost | {fact for fact in demands if fact.partition(" -")[0].partition(" argument")[0] in then}
 
 
-def test_every_command_line_of_the_release_is_accepted():
-    assert breaks(released("commands"), set(commands())) == set()
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_command_line_of_the_release_is_accepted(release):
+    assert breaks(released(release, "commands"), set(commands())) == set()
 
 
-def test_settings_keep_their_keys_and_defaults_and_a_new_build_chooses_the_same():
-    then, now = released("settings"), set(settings())
+@pytest.mark.parametrize("release", RELEASES)
+def test_settings_keep_their_keys_and_defaults_and_a_new_build_chooses_the_same(release, todays_settings):
+    then, now = released(release, "settings"), todays_settings
     assert then - now == set()
     # New settings may come, but a build must not turn one of the release's away from its default.
     keys = {line.removeprefix("curate: ").partition("=")[0] for line in then if line.startswith("curate: ")}

@@ -14,6 +14,7 @@ NOT_KEPT = {
     "ab3663c": {"animation.animate.Animator.__call__", "curation.demo.DemoClip", "training.heartbeat.Beat.overdue"},
     "610a4ae": set(),
     "70fac04": set(),
+    "c807b59b": set(),
 }
 """The releases contradict each other here. docs/project/upgrading.md has the upgrade steps."""
 
