@@ -4,8 +4,9 @@ import importlib
 import json
 import subprocess
 import sys
-import time
 from importlib.util import find_spec
+from multiprocessing.connection import Connection
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,11 +33,23 @@ def test_a_path_that_fails_is_one_row_and_the_others_go_on():
 
 def test_one_that_hangs_leaves_time_for_the_next_and_what_is_left_out_is_told(monkeypatch):
     monkeypatch.setattr(gpu, "LEAST_S", 3.0)
-    began = time.monotonic()
-    hung, *_, last = gpu.run(attempts("hang", "work", "hang", "work"), "cpu", 8)
+    # Time passes only while an attempt hangs, however long a process takes to start.
+    sent, waited_s, send, poll = [], [], Connection.send, Connection.poll
+
+    def wait(connection, limit_s):
+        if sent[-1].argument != "hang":
+            return poll(connection, None)
+        waited_s.append(limit_s)
+        return poll(connection, 0)
+
+    monkeypatch.setattr(Connection, "send", lambda connection, each: sent.append(each) or send(connection, each))
+    monkeypatch.setattr(Connection, "poll", wait)
+    monkeypatch.setattr(gpu, "time", SimpleNamespace(monotonic=lambda: sum(waited_s)))
+    hung, worked, _, last = gpu.run(attempts("hang", "work", "hang", "work"), "cpu", 8)
     assert hung.error == "took more than 4 s"
     assert last.error == "left out, because the time is up"
-    assert time.monotonic() - began < 12
+    assert worked.error is None
+    assert waited_s == [4, 2]
 
 
 def test_stages_are_those_of_the_packaged_configuration():

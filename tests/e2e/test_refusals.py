@@ -1,7 +1,6 @@
 """What ``faceloom curate`` refuses before it starts any work, and by which words."""
 
 import shutil
-import time
 from pathlib import Path
 
 import pytest
@@ -53,14 +52,13 @@ def test_a_damaged_fragment_is_refused_by_its_name(manifest: Path, undisturbed: 
     assert "delete it" in refused.stderr
 
 
-@pytest.mark.parametrize("address", ["127.0.0.1:{port}", "nonsense"])
-def test_an_address_without_a_cluster_is_refused_at_once(manifest: Path, tmp_path: Path, address: str) -> None:
+@pytest.mark.parametrize(("address", "cause"), [("127.0.0.1:{port}", "[Errno 111]"), ("nonsense", "Invalid address")])
+def test_an_address_without_a_cluster_is_refused_at_once(manifest, tmp_path, address, cause):
+    """These causes are found before Ray dials, which it would go on doing for minutes."""
     address = address.format(port=reserved_port())
-    begin = time.monotonic()
     refused = faceloom(*curate_arguments(manifest, tmp_path / "dataset"), "--address", address, exit_code=2)
-    assert f"no Ray cluster at {address}" in refused.stderr
+    assert f"no Ray cluster at {address}: {cause}" in refused.stderr
     assert "ray start --head" in refused.stderr
-    assert time.monotonic() - begin < 60
 
 
 def test_a_plan_writes_no_dataset_and_fetches_nothing(manifest: Path, tmp_path: Path) -> None:

@@ -77,12 +77,15 @@ class Worker:
             raise MemoryError
         if order == "lost once" and not again:
             raise ObjectLostError("ab" * 28, None, "")
+        hangs = order == "hang" or (order == "hang once" and not again)
+        if hangs or order == "late":
+            (self._notes / f"sleeps {item.name}").touch()
         if order == "late":
             time.sleep(1.2)
         if order == "on three nodes" and (nodes := len(self._notes_of(item.name))) < 3:
             (self._notes / f"on node {nodes - 1}").touch()
             time.sleep(600)
-        if order == "hang" or (order == "hang once" and not again):
+        if hangs:
             time.sleep(600)
         history = (*(result.history if result else ()), self._stage)
         made = Result(item, order if order in ("fail", "bad file") else None, history, part)

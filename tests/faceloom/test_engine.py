@@ -203,6 +203,24 @@ def test_items_given_up_in_a_row_end_the_run_too(chain: Chain, monkeypatch: pyte
     assert not list(chain.notes.glob("block *"))
 
 
+@pytest.fixture
+def _only_sleepers_are_late(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Deadlines are checked only while all busy workers sleep, so a slow machine cannot make an item late."""
+    overdue = Pool.overdue
+
+    def note(worker):
+        return chain.notes / f"sleeps {worker.job.case.item.name}"
+
+    def check(pool, now):
+        late = overdue(pool, now) if all(note(worker).exists() for worker in pool.busy.values()) else []
+        for worker in late:
+            note(worker).unlink()
+        return late
+
+    monkeypatch.setattr(Pool, "overdue", check)
+
+
+@pytest.mark.usefixtures("_only_sleepers_are_late")
 def test_an_item_past_its_deadline_is_tried_again_and_then_given_up_and_no_other_suffers(chain: Chain) -> None:
     items = [Item("a", {"work": "hang"}), Item("b", {"work": "hang once"}), Item("c")]
 
@@ -213,6 +231,7 @@ def test_an_item_past_its_deadline_is_tried_again_and_then_given_up_and_no_other
     assert len(set(chain.processes("work", "a"))) == 2
 
 
+@pytest.mark.usefixtures("_only_sleepers_are_late")
 def test_an_item_has_as_much_more_time_as_its_worker_says(chain: Chain) -> None:
     def allow(actor: Any, item: Item) -> ray.ObjectRef:
         return actor.allowance_s.remote(item)

@@ -20,7 +20,9 @@ from faceloom.runtime.lease_file import Holder, create, lease_path, read_holder,
 from faceloom.storage.location import is_remote, location
 from tests.waiting import wait_for
 
-SOON = {"renew_s": 0.05, "expiry_s": 0.6}
+OFTEN = {"renew_s": 0.05}
+SOON = OFTEN | {"expiry_s": 0.6}
+"""Only for taking over: on a busy machine, a renewal may take longer than this."""
 
 
 def elsewhere(**changes: object) -> Holder:
@@ -54,18 +56,18 @@ def anywhere(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 def test_a_held_lease_is_refused_with_host_process_and_remedy_and_then_released(anywhere: Path) -> None:
-    with Lease(anywhere, "curate", **SOON):
+    with Lease(anywhere, "curate", **OFTEN):
         second = Lease(anywhere, "curate")
         with pytest.raises(UserError, match=rf"curate on .*process {os.getpid()}, since .*kill {os.getpid()}"):
             second.__enter__()
     assert read_holder(anywhere) is None
-    with Lease(anywhere, "curate", **SOON):
+    with Lease(anywhere, "curate", **OFTEN):
         pass
 
 
 @pytest.mark.parametrize("error", [RuntimeError, KeyboardInterrupt, SystemExit])
 def test_it_is_released_however_the_run_ends(path: Path, error: type[BaseException]) -> None:
-    with pytest.raises(error), Lease(path, "curate", **SOON):
+    with pytest.raises(error), Lease(path, "curate", **OFTEN):
         raise error
     assert list(path.parent.iterdir()) == []
 
@@ -76,7 +78,7 @@ def test_a_layer_has_a_lease_of_its_own(tmp_path: Path) -> None:
 
 
 def test_what_the_run_is_at_is_in_the_file_soon(anywhere: Path) -> None:
-    with Lease(anywhere, "curate", **SOON) as lease:
+    with Lease(anywhere, "curate", **OFTEN) as lease:
         lease.tell({"decided": 7})
         wait_for(lambda: (holder := read_holder(anywhere)) is not None and holder.state == {"decided": 7})
 
@@ -139,15 +141,17 @@ def test_a_driver_elsewhere_that_is_not_heard_of_is_taken_over_after_the_expiry_
     begun = time.monotonic()
     with Lease(anywhere, "curate", **SOON) as lease:
         assert time.monotonic() - begun >= SOON["expiry_s"]
+        lease._expiry_s = 60
         lease.check()
     assert "waiting up to" in caplog.text
     assert "taking over" in caplog.text
 
 
 def test_a_driver_that_finds_another_in_its_place_stops_and_leaves_the_file_to_it(anywhere: Path) -> None:
-    with Lease(anywhere, "curate", **SOON) as lease:
+    with Lease(anywhere, "curate", **OFTEN) as lease:
         lease.check()
-        leave(anywhere, elsewhere())
+        with lease._no_renewal():
+            leave(anywhere, elsewhere())
         wait_for(lambda: lease._taken_over_by is not None)
         with pytest.raises(UserError, match="taken over by faceloom curate on node-7"):
             lease.check()
@@ -238,6 +242,6 @@ def test_a_taker_waits_while_another_has_the_folder_locked(path: Path) -> None:
 
 
 def test_a_driver_that_found_no_lease_a_moment_ago_does_not_replace_one(anywhere: Path) -> None:
-    with Lease(anywhere, "takedown", **SOON) as first, first._no_renewal():
+    with Lease(anywhere, "takedown", **OFTEN) as first, first._no_renewal():
         create(anywhere, Holder.this_process("captions"))
         assert b"takedown" in anywhere.read_bytes()
