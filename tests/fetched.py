@@ -8,6 +8,7 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.weights.models import model_path
+from tests.videos import to_arrays
 
 
 def model(name: str) -> Path:
@@ -21,4 +22,4 @@ def model(name: str) -> Path:
 def frames(name: str) -> np.ndarray:
     """All of the video ``name``, ``[T, H, W, 3]`` RGB. Skips the test where it is not there."""
     with av.open(str(model(name))) as container:
-        return np.stack([frame.to_ndarray(format="rgb24") for frame in container.decode(video=0)])
+        return np.stack(to_arrays(container.decode(video=0)))

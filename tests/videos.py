@@ -1,7 +1,7 @@
 """Synthetic videos for the tests, written with PyAV, of which every frame says which one it is; and pictures."""
 
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from fractions import Fraction
 from functools import wraps
@@ -11,6 +11,7 @@ from typing import Any
 import av
 import cv2
 import numpy as np
+from av.video.reformatter import VideoReformatter
 
 _IDENTITY = struct.pack(">9i", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 SOUND_RATE = 48_000
@@ -20,6 +21,12 @@ def write_image(path: Path, image: np.ndarray) -> Path:
     """Write ``image``, uint8 RGB ``[H, W, 3]``, in the format that the name says."""
     path.write_bytes(bytes(cv2.imencode(path.suffix, np.ascontiguousarray(image[..., ::-1]))[1]))
     return path
+
+
+def to_arrays(frames: Iterable[av.VideoFrame], pixel_format: str = "rgb24") -> list[np.ndarray]:
+    """As ``to_ndarray``, which would set up a converter with its threads for each frame."""
+    converter = VideoReformatter()
+    return [converter.reformat(frame, format=pixel_format, threads=1).to_ndarray() for frame in frames]
 
 
 def numbered(index: int, height: int = 48, width: int = 64) -> np.ndarray:

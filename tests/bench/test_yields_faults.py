@@ -23,7 +23,7 @@ def plain(fps=4, size=(640, 360)):
 
 
 def added(frame):
-    return cv2.absdiff(frame, np.full_like(frame, GREEN)).max(axis=2)
+    return np.max(cv2.split(cv2.absdiff(frame, (*GREEN, 0))), axis=0)
 
 
 @pytest.fixture(scope="module")

@@ -19,9 +19,10 @@ from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, META_KEYS, WIDTH,
 
 
 def blank_sample(clip: Clip) -> dict[str, Any]:
-    """Arrays of zeros, no files, and what every ``meta.json`` says."""
+    """Arrays of zeros, no files, and what every ``meta.json`` says. No face tokens, which would be 1.7 MB."""
+    names = FIELDS.keys() - {"face_tokens.npy"}
     values: dict[str, Any] = {
-        field.name: np.zeros(field.shape, field.dtype) for field in layer_fields(BASE_LAYER, FIELDS) if field.dtype
+        field.name: np.zeros(field.shape, field.dtype) for field in layer_fields(BASE_LAYER, names) if field.dtype
     }
     values["meta.json"] = dict.fromkeys(META_KEYS) | {
         "clip_id": clip.clip_id,

@@ -17,12 +17,17 @@ from tests.landmarks import flame_files
 SIDE = 224
 
 
+@pytest.fixture(scope="module")
+def encoder(tmp_path_factory):
+    torch.save(flame_files.encoder_weights(), path := tmp_path_factory.mktemp("smirk") / "SMIRK_em1.pt")
+    return SmirkEncoder(path)
+
+
 @pytest.fixture
-def seen(task_file, tmp_path, monkeypatch):
+def seen(task_file, encoder, monkeypatch):
     """A function that reads a picture, and returns what the network was given, [224, 224, 3] in 0 to 255."""
-    torch.save(flame_files.encoder_weights(), tmp_path / "SMIRK_em1.pt")
     reader = FaceReader("mediapipe", "tests/landmarks")
-    reader._encoder = encoder = SmirkEncoder(tmp_path / "SMIRK_em1.pt")
+    reader._encoder = encoder
     network, given = encoder._network, []
     monkeypatch.setattr(encoder, "_network", lambda pictures: given.append(pictures) or network(pictures))
 

@@ -85,7 +85,7 @@ def fields():
             frames, 12, tone if luma == 120 else None, SampleVideoConfig(preset="ultrafast")
         )
         sample["landmarks.u16.npy"] = quantise(points)
-        sample["face_tokens.npy"] += luma
+        sample["face_tokens.npy"] = np.full((729, 1152), luma, np.float16)
         crop = {"source_wh": [1000, 1000], "crop_xywh": [100, 200, 360, 240]}
         sample["meta.json"] |= crop | {"n_valid": length, "audio": "kept" if luma == 120 else "none"}
         made.append({name: encode_field(name, value) for name, value in sample.items()})

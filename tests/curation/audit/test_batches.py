@@ -130,7 +130,8 @@ def test_what_one_batch_shows_holds_for_the_rows_of_all():
     assert [each.count(each.other_window) for each in asked(rows, motion={"max_roll_deg": 80})] == [1, 1]
 
 
-def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path):
+def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 100)  # still less than a fragment
     first, second = in_fragments(LEDGER, 300)
     root = write_fragments(tmp_path, [first.drop_columns(["leap_marks", "sharpness", "stretches"]), second], {})
     changed = CurationConfig(continuity={"min_sudden_ratio": 9})

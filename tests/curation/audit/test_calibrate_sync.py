@@ -42,7 +42,6 @@ def talks(tmp_path_factory: pytest.TempPathFactory) -> Path:
             sound *= 0
         frames = np.zeros((49, 16, 16, 3), np.uint8)
         fields = blank_sample(clip) | dict.fromkeys(("face.jpg", "reference.jpg"), b"\xff\xd8\xff")
-        del fields["face_tokens.npy"]
         fields["video.mp4"] = encode_sample(
             frames, FPS, sound.astype(np.float32), SampleVideoConfig(preset="ultrafast")
         )

@@ -1,3 +1,4 @@
+from functools import cache
 from pathlib import Path
 
 import cv2
@@ -31,6 +32,12 @@ def jpeg(colour: tuple[int, int, int], height: int, width: int) -> bytes:
     return bytes(cv2.imencode(".jpg", np.full((height, width, 3), colour[::-1], np.uint8))[1])
 
 
+@cache
+def grey_video() -> bytes:
+    frames = [np.full((HEIGHT, WIDTH, 3), GREY, np.uint8)] * FRAMES
+    return encode_sample(frames, 12.0, None, SampleVideoConfig(preset="ultrafast"))
+
+
 def sample(clip: Clip) -> dict[str, object]:
     """Grey frames; the nose tip in the middle of the crop, all else in its corner; motion in the frame's right third."""
     points = np.zeros((FRAMES, 478, 3), np.float32)
@@ -51,9 +58,7 @@ def sample(clip: Clip) -> dict[str, object]:
         "statistics": {"yaw_range_deg": 12.5},
     }
     return blank | {
-        "video.mp4": encode_sample(
-            [np.full((HEIGHT, WIDTH, 3), GREY, np.uint8)] * FRAMES, 12.0, None, SampleVideoConfig(preset="ultrafast")
-        ),
+        "video.mp4": grey_video(),
         "landmarks.u16.npy": quantise(points),
         "flow.npy": flow,
         "face.jpg": jpeg(RED, 512, 512),

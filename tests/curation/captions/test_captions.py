@@ -80,11 +80,15 @@ def test_lips_that_move_without_a_voice_do_not_talk():
     assert describe(silent.__getitem__) == "A medium close-up of a person."
 
 
+@pytest.fixture(scope="module")
+def video():
+    return encode_video([np.full((480, 720, 3), 5 * i, np.uint8) for i in range(FRAMES)], 12)
+
+
 @pytest.fixture
-def dataset(tmp_path):
+def dataset(tmp_path, video):
     """Two kept clips, of which one has a caption among its labels, and a rejected one."""
-    grey = [np.full((480, 720, 3), 5 * i, np.uint8) for i in range(FRAMES)]
-    video, jpeg = encode_video(grey, 12), b"\xff\xd8\xff"
+    jpeg = b"\xff\xd8\xff"
     samples = {}
     for clip in CLIPS:
         made = face(lips_hz=2.0)

@@ -28,7 +28,7 @@ from faceloom.curation.captions.sources import Sample
 from faceloom.errors import UserError
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
-from tests.curation.captions.test_captions import dataset, of_ledger  # noqa: F401
+from tests.curation.captions.test_captions import dataset, of_ledger, video  # noqa: F401
 from tests.e2e.command import shared_cluster
 
 SPECIAL = {"bos_token": "<s>", "eos_token": "</s>", "pad_token": "<pad>", "unk_token": "<unk>"}
@@ -88,12 +88,11 @@ def folder(tmp_path_factory):
     return folder
 
 
-def test_a_model_sees_four_frames_and_says_what_they_show(folder, monkeypatch):
+def test_a_model_sees_four_frames_and_says_what_they_show(folder, video, monkeypatch):  # noqa: F811
     seen, see = [], CLIPImageProcessor.__call__
     monkeypatch.setattr(
         CLIPImageProcessor, "__call__", lambda self, images, **rest: seen.extend(images[0]) or see(self, images, **rest)
     )
-    video = encode_video([np.full((480, 720, 3), 5 * i, np.uint8) for i in range(FRAMES)], 12)
     source = of_local_model(str(folder), "Describe it")
     assert (source.name, source.caption(Sample("0", "0", {"video.mp4": video}.get))) == ("see", "A man talks")
     assert [np.asarray(picture).mean() for picture in seen] == pytest.approx([0, 80, 160, 240], abs=3)

@@ -91,7 +91,7 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
 def decoded(path):
     with av.open(str(path)) as container:
         (stream,) = container.streams
-        return stream.average_rate, [frame.to_ndarray(format="rgb24") for frame in container.decode(stream)]
+        return stream.average_rate, videos.to_arrays(container.decode(stream))
 
 
 def steady(rate):

@@ -48,7 +48,7 @@ def test_another_voice_beside_the_sample_costs_only_a_longer_clip_with_audio(tmp
 def flashes_and_beeps(out, target, clip_id):
     """The times of both in an exported clip, in frames."""
     with av.open(str(out / target.file("video", clip_id))) as container:
-        white = np.array([frame.to_ndarray(format="gray").mean() > 128 for frame in container.decode(video=0)])
+        white = np.array([frame.mean() > 128 for frame in videos.to_arrays(container.decode(video=0), "gray")])
         if target.track is None:
             assert not container.streams.audio
             with wave.open(str(out / target.file("sound", clip_id))) as file:

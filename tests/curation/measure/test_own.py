@@ -80,7 +80,8 @@ class NotTheFirst(Level):
 
 
 def test_a_rejected_window_gives_way_to_the_next_and_a_measure_sees_what_the_sample_stores(clip):
-    ((decision, draft),) = FaceWork(added(NotTheFirst, settings=["window.most=1"])).decide(clip)
+    settings = ["window.most=1", "sample_video.preset=ultrafast"]
+    ((decision, draft),) = FaceWork(added(NotTheFirst, settings=settings)).decide(clip)
     assert (decision.outcome, decision.statistics["not_the_first_value"], len(SEEN)) == (Kept(), 1, 2)
     device, frames, positions, landmarks, _ = SEEN[1]
     assert (device, positions.tolist()) == ("cpu", [3, 9, 15, 21, 27, 33, 39, 45])

@@ -7,7 +7,7 @@ from faceloom.curation._vision.shrinking import shrunk
 
 @pytest.fixture(scope="module")
 def picture() -> np.ndarray:
-    noise = np.random.default_rng(4).normal(0, 1, (1080, 1920, 3))
+    noise = np.random.default_rng(4).normal(0, 1, (1080, 1920, 3)).astype(np.float32)
     smooth = cv2.GaussianBlur(noise, (0, 0), 30)
     return (127 + 120 * smooth / np.abs(smooth).max()).astype(np.uint8)
 
