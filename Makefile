@@ -88,7 +88,7 @@ demo: setup
 # Tests wait for Ray half of the time, so there is one process more than CI has cores. More torch threads would not help.
 # Without bytecode, each of the hundreds of processes would compile the project again.
 test: models browser
-	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder --durations 40
+	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder --fork-server --durations 40
 
 test-quick: models
 	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -p tests.quick -n 2 --dist loadfile -q

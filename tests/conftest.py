@@ -4,7 +4,6 @@ import gc
 import os
 import runpy
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,6 +20,8 @@ if TYPE_CHECKING:
     from tests.browser import Visit
     from tests.s3 import Endpoint
 
+pytest_plugins = ["tests.scratch", "tests.skips", "tests.fork_server"]
+
 # For the one slow test that needs a real model of the hub. Processes of pytest-xdist inherit it.
 os.environ.setdefault("USERS_HF_HUB_CACHE", os.environ.get("HF_HUB_CACHE", ""))
 
@@ -30,8 +31,15 @@ os.environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "", "PIP_CONFIG_FILE": os.
 os.environ |= {"FACELOOM_THIRD_PARTY_MODELS": "only"}  # so that no test asks the makers' servers
 os.environ |= {"HF_HUB_OFFLINE": "1", "HF_HUB_CACHE": "/dev/null/hub"}
 
+# With these, Typer and Rich would colour what the tests read.
+for _name in ("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS"):
+    os.environ.pop(_name, None)
+
 # Ray's workers would give way to all other processes, and get next to no time while two other tests compute.
 os.environ |= {"RAY_worker_niceness": "0"}
+
+# OpenCV's threads would spin while they wait for a core that another test has.
+os.environ |= {"OPENCV_FOR_THREADS_NUM": "1"}
 
 # What joins a cluster needs the token with which it was started, and sends it only in this mode.
 os.environ |= {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": "0" * 64}
@@ -54,6 +62,19 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
+    """A cluster that was started in ``tmp_path`` ends with its test, because no worker can start in a removed folder."""
+    import ray
+
+    was_up = ray.is_initialized()
+    try:
+        return (yield)
+    finally:
+        if not was_up and ray.is_initialized() and item.funcargs.get("tmp_path") in (Path.cwd(), *Path.cwd().parents):
+            ray.shutdown()
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
     """A cluster that a command starts in this process serves the other tests of the file, and ends with them."""
@@ -70,13 +91,28 @@ def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
         stop_clusters()
 
 
-@pytest.fixture(scope="module", autouse=True)
-def _networks(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Most tests show MediaPipe the same few clips. Its own tests, and those that compare whole runs, get no help."""
-    from tests.remembering import remembering
+@pytest.fixture(scope="session", autouse=True)
+def _memory() -> None:
+    from tests import remembering
 
-    with nullcontext() if request.path.parent.name in ("landmarks", "e2e") else remembering():
-        yield
+    remembering.install()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _networks(request: pytest.FixtureRequest) -> None:
+    """Most tests show the networks the same few clips. Their own tests get no help."""
+    from tests import remembering
+
+    own = request.path.parent.name == "landmarks" or request.path.stem in ("test_dlib", "test_text")
+    remembering.enabled = not own
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _no_reserve() -> None:
+    """The shard cache would keep no copy on a disk with less than 10 GiB free."""
+    from faceloom.shards import cache
+
+    cache._KEPT_FREE = 1 << 20
 
 
 @pytest.fixture(scope="session")

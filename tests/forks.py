@@ -4,6 +4,10 @@ The server may have been started when other environment variables were set. A pr
 """
 
 import multiprocessing
+import tempfile
+
+# The server's socket must outlive the test that starts it, which may have a temporary folder of its own.
+multiprocessing.current_process()._config["tempdir"] = tempfile.gettempdir()
 
 FORKS = multiprocessing.get_context("forkserver")
 FORKS.set_forkserver_preload(

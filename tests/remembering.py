@@ -1,44 +1,80 @@
-"""MediaPipe's networks with a memory, for tests that track the same clip again and again under other settings.
+"""Networks with a memory, for tests that analyse the same clip again and again under other settings.
 
-The networks have no state, which the tests of ``tests/landmarks`` check without this.
+The processes of pytest and the forks of ``fork_server.py`` share it for one run. Fresh interpreters compute everything, so
+the tests of killed runs compare remembered answers with new ones. The networks have no state, which the tests in
+``tests/landmarks`` check without this.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from hashlib import sha256
-from unittest.mock import patch
+import os
+import pickle
+import tempfile
+import threading
+from functools import wraps
+from pathlib import Path
 
 import numpy as np
-from ai_edge_litert.interpreter import Interpreter
+from xxhash import xxh3_128
 
-_MOST = 3000  # answers of one network, which take up to 260 kB each
-_ANSWERS: dict[bytes, dict[bytes, dict[int, np.ndarray]]] = {}
+from faceloom.curation._networks.dlib_resnet import DlibResnet
+from faceloom.curation._networks.text_networks import LineFinder
+from faceloom.curation._vision.silhouettes import SilhouetteFinder
+from faceloom.landmarks.face_networks import FaceMesh
+from faceloom.landmarks.hand_networks import HandFinder
+from faceloom.landmarks.litert import Detector
 
-
-class _Remembering(Interpreter):
-    def __init__(self, **options) -> None:
-        super().__init__(**options)
-        self._outputs = [tensor["index"] for tensor in self.get_output_details()]
-        self._answers = _ANSWERS.setdefault(sha256(options["model_content"]).digest(), {})
-
-    def set_tensor(self, index: int, values: np.ndarray) -> None:
-        super().set_tensor(index, values)
-        self._question = sha256(np.ascontiguousarray(values)).digest()
-
-    def invoke(self) -> None:
-        if (answer := self._answers.pop(self._question, None)) is None:
-            super().invoke()
-            answer = {index: Interpreter.get_tensor(self, index) for index in self._outputs}
-        self._answer = self._answers[self._question] = answer
-        if len(self._answers) > _MOST:
-            self._answers.pop(next(iter(self._answers)), None)
-
-    def get_tensor(self, index: int) -> np.ndarray:
-        return self._answer[index].copy()
+_METHODS = {
+    Detector: "detect",
+    FaceMesh: "fit",
+    HandFinder: "_fit",
+    SilhouetteFinder: "_mask",
+    LineFinder: "__call__",
+    DlibResnet: "__call__",
+}
+"""Each depends only on its arguments and its constructor's."""
+enabled = True
 
 
-@contextmanager
-def remembering() -> Iterator[None]:
-    """Networks that are loaded within this block share their answers with all others that were."""
-    with patch("faceloom.landmarks.litert.Interpreter", _Remembering):
-        yield
+def install() -> None:
+    """Networks that are loaded from now on keep their answers in the temporary folder of the run."""
+    folder = Path(tempfile.gettempdir()) / "answers"
+    folder.mkdir(exist_ok=True)
+    for kind, name in _METHODS.items():
+        _remember(kind, name, folder)
+
+
+def _remember(kind: type, name: str, folder: Path) -> None:
+    construct, compute = kind.__init__, getattr(kind, name)
+
+    @wraps(construct)
+    def identify(self, *given, **named):
+        construct(self, *given, **named)
+        self._identity = _hash(kind.__name__, *given, named)
+
+    @wraps(compute)
+    def recall(self, *given, **named):
+        if not enabled:
+            return compute(self, *given, **named)
+        path = folder / _hash(self._identity, *given, named)
+        if path.exists():
+            return pickle.loads(path.read_bytes())  # noqa: S301 - written below
+        answer = compute(self, *given, **named)
+        partial = folder / f"{os.getpid()}-{threading.get_ident()}"
+        partial.write_bytes(pickle.dumps(answer))
+        partial.replace(path)
+        return answer
+
+    kind.__init__ = identify
+    setattr(kind, name, recall)
+
+
+def _hash(*values) -> str:
+    digest = xxh3_128()
+    for value in values:
+        if hasattr(value, "__dataclass_fields__"):  # equal arrays may be pickled differently
+            digest.update(_hash(*vars(value).values()).encode())
+        elif isinstance(value, np.ndarray):
+            digest.update(f"{value.dtype.str}{value.shape}".encode())
+            digest.update(np.ascontiguousarray(value))
+        else:
+            digest.update(pickle.dumps(value))
+    return digest.hexdigest()

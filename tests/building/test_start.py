@@ -8,7 +8,7 @@ import pytest
 import ray
 
 from tests import fetched
-from tests.e2e.command import environment_with
+from tests.e2e.command import FRESH, environment_with
 
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
@@ -23,7 +23,7 @@ FaceWork(config), FlowWork(config)
 
 def imported(code, folder):
     command = [sys.executable, "-P", "-c", f"{code}\nimport sys; print(*sys.modules)"]
-    done = subprocess.run(command, cwd=folder, env=environment_with(None), stdout=subprocess.PIPE, check=True)
+    done = subprocess.run(command, cwd=folder, env=environment_with(FRESH), stdout=subprocess.PIPE, check=True)
     return set(done.stdout.decode().split())
 
 

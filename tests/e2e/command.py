@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -20,6 +20,7 @@ from ray.cluster_utils import Cluster
 import faceloom as package
 from tests import STARTUP
 from tests.clusters import add_node
+from tests.startup.fork_client import ADDRESS
 
 # RAFT and x264 at their cheapest, and few processes to start: for tests in which none of these is the point.
 CHEAP_SETTINGS = (
@@ -44,6 +45,8 @@ for _name in ("animation", "curation", "evaluation", "landmarks", "shards", "tra
     _package.mkdir()
     (_package / "__init__.py").write_text(f"raise ImportError('the {_name} of somebody else')\n")
 _ON_RAY = ("build", "add", "curate", "encode", "demo", "shards")
+FRESH = {ADDRESS: ""}
+"""With these variables, a command and all that it starts are fresh interpreters, each a child of the one that starts it."""
 _CLUSTERS: dict[frozenset[tuple[str, str]], Cluster] = {}
 
 
@@ -54,7 +57,8 @@ def _cluster() -> str:
     if environment not in _CLUSTERS:
         cluster = Cluster()
         # Workers that start in advance have no runtime_env, so that no command could use them.
-        add_node(cluster, os.cpu_count() or 1, _system_config={"prestart_worker_first_driver": False})
+        with chdir(_ROOT):  # it outlives the folder of this test
+            add_node(cluster, os.cpu_count() or 1, _system_config={"prestart_worker_first_driver": False})
         _CLUSTERS[environment] = cluster
     return str(_CLUSTERS[environment].address)
 
@@ -116,7 +120,7 @@ def started(*arguments: str | Path) -> Iterator[psutil.Process]:
     """The command at work. Whatever it started is dead when the block is left, and nothing else is."""
     with subprocess.Popen(
         _line(arguments),
-        env=environment_with(None),
+        env=environment_with(FRESH),
         cwd=PROJECT,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -237,5 +241,6 @@ def _line(arguments: tuple[str | Path, ...]) -> list[str]:
 
 def environment_with(more: dict[str, str] | None) -> dict[str, str]:
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("RAY_")}
+    inherited["RAY_worker_niceness"] = "0"  # as in tests/conftest.py
     path = os.pathsep.join(map(str, (_ROOT, STARTUP)))
     return {**inherited, "PYTHONPATH": path, "COLUMNS": "200", "NO_COLOR": "1", **(more or {})}

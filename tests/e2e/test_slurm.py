@@ -31,7 +31,7 @@ ASK_RAY = "import sys, ray; print(len(ray._raylet.GcsClient(sys.argv[1]).get_all
 @pytest.fixture(scope="module")
 def cluster():
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
-    with running(environment_with({"PATH": path, "RAY_worker_niceness": "0"})) as slurm:
+    with running(environment_with({"PATH": path})) as slurm:
         yield slurm
 
 

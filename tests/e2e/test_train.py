@@ -29,7 +29,7 @@ from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.run import train
 from tests.clusters import add_node
-from tests.e2e.command import PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
+from tests.e2e.command import FRESH, PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
 from tests.training.datasets import add_latents, write_base
 from tests.training.test_run import CONFIG, JOINT, MOTION, STEPS, metrics, tensors
 from tests.waiting import reserved_port, wait_for
@@ -87,7 +87,7 @@ def started(log: Path, *line: str | Path) -> Iterator[psutil.Process]:
         log.open("wb") as output,
         subprocess.Popen(
             [sys.executable, "-m", *map(str, line)],
-            env=environment_with(ONE_THREAD),
+            env=environment_with(ONE_THREAD | FRESH),
             cwd=PROJECT,
             stdout=output,
             stderr=subprocess.STDOUT,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.command import environment_with
+from tests.e2e.command import FRESH, environment_with
 
 FILES = Path(__file__).parents[2] / "slurm"
 # As in Slurm's srun.c, a task that a signal ended outranks every exit code, and a kill for memory makes the code 1.
@@ -79,7 +79,7 @@ def job(tmp_path):
         given |= {"SLURM_JOB_ID": "7", "SLURM_CPUS_PER_TASK": "1"}
         done = subprocess.run(
             [*inside, "bash", FILES / file, *arguments],
-            env=environment_with(given | variables),
+            env=environment_with(FRESH | given | variables),
             cwd=tmp_path,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

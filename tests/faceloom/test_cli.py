@@ -104,6 +104,7 @@ def test_help_loads_no_heavy_package():
     assert result.stdout.strip() == ""
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
 def test_the_module_runs_as_the_command_does():
     result = subprocess.run(
         [sys.executable, "-m", "faceloom", "--version"], capture_output=True, text=True, check=False

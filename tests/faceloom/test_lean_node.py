@@ -12,7 +12,7 @@ from ray._private import services, utils
 from ray._private.node import Node
 
 from faceloom.runtime import _lean_node
-from tests.e2e.command import environment_with, lives
+from tests.e2e.command import FRESH, environment_with, lives
 from tests.waiting import wait_for
 
 DRIVER = """
@@ -39,7 +39,7 @@ os._exit(0)
 def told(tmp_path_factory):
     folder = tmp_path_factory.mktemp("project")
     (folder / "random.py").write_text("raise ImportError('not the standard library')")
-    environment = environment_with({"FACELOOM_MODELS": "models", "RAY_worker_niceness": "0"})
+    environment = environment_with(FRESH | {"FACELOOM_MODELS": "models"})
     done = subprocess.run(
         [sys.executable, "-P", "-c", DRIVER], cwd=folder, env=environment, stdout=subprocess.PIPE, check=True
     )

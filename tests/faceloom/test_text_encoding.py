@@ -18,6 +18,7 @@ def footage(tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
 def test_the_same_files_are_the_same_clips_in_every_locale(footage: Path, tmp_path: Path) -> None:
     # Python decodes names as ASCII. Unlike ISO-8859-1, this needs no locale that a machine may lack.
     locales = {"utf8": {"PYTHONUTF8": "1"}, "ascii": {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}}

@@ -10,7 +10,7 @@ import psutil
 import requests
 
 from tests.browser import READY, Visit
-from tests.e2e.command import PROJECT, _line, environment_with, kill_with_descendants
+from tests.e2e.command import FRESH, PROJECT, _line, environment_with, kill_with_descendants
 
 
 @dataclass
@@ -54,6 +54,8 @@ def served(folder, *options, environment=None, before=()):
     """The server at a free port. It is killed at the end, unless it was stopped. ``before`` is a command that starts it."""
     line = [*before, *_line(("review", folder, "--port", 0, *options))]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    if before:  # a fork would have the rights of its server
+        environment = FRESH | (environment or {})
     with subprocess.Popen(line, env=environment_with(environment), cwd=PROJECT, **pipes) as process:
         try:
             printed = ""

@@ -470,6 +470,7 @@ def test_the_cache_is_private_and_keeps_only_what_was_used_last(tmp_path, source
     assert set((tmp_path / "dataset").rglob("*")) == before
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
 def test_a_process_that_hangs_or_dies_costs_one_item_and_none_is_left(tmp_path, source, temporary, monkeypatch):
     clip_id = write_rejected(tmp_path / "dataset", source)
     first, second, third = (Item(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0))

@@ -14,6 +14,7 @@ import pytest
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards._format.leases import writing
 from tests.curation.large_ledgers import add_columns, add_people, as_built, in_fragments, write_fragments
+from tests.e2e.command import FRESH
 from tests.review.serving import opened, served
 
 
@@ -39,7 +40,7 @@ def samples(original):
 @pytest.fixture(scope="module")
 def server(original):
     """For tests that decide nothing."""
-    with served(shutil.copytree(original, original.with_name("served"))) as server:
+    with served(shutil.copytree(original, original.with_name("served")), environment=FRESH) as server:
         yield server
 
 

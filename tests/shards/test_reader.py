@@ -296,7 +296,8 @@ def test_a_torch_dataloader_takes_it_as_it_is(layered: Path, workers: int) -> No
 
 
 def test_a_grain_pipeline_takes_it_as_it_is(dataset: Path) -> None:
-    grain = pytest.importorskip("grain")
+    import grain
+
     samples = ShardedDataset(dataset, ["pose.npy"])
     shuffled = list(grain.MapDataset.source(samples).shuffle(seed=1))
     assert sorted(sample["__key__"] for sample in shuffled) == sorted(KEYS)

@@ -6,7 +6,14 @@ all modules again and again while they load, and once more at the exit.
 
 import atexit
 import gc
+import os
 import sys
+
+if __name__ == "sitecustomize" and os.environ.get("TESTS_FORK_SERVER"):
+    from fork_client import hand_over
+
+    hand_over()
+    os.fsync = lambda _descriptor: None  # most files are then gone before they reach the disk
 
 gc.set_threshold(10_000, 10, 30)
 

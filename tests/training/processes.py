@@ -4,6 +4,7 @@ import gc
 import os
 import signal
 import sys
+import tempfile
 import time
 import traceback
 from collections.abc import Callable
@@ -87,6 +88,7 @@ def _run(
     os.dup2(log, 2)
     os.environ.clear()
     os.environ.update(environment)
+    tempfile.tempdir = None
     signal.signal(signal.SIGINT, signal.default_int_handler)
     torch.set_num_threads(1)
     gc.freeze()  # a collection would walk through, and so copy, all that the server has imported

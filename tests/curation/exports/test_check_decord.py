@@ -60,6 +60,7 @@ def test_the_verdict_is_what_a_trainer_would_get(folder, name):
     assert ([videos.number_of(frame) for frame in frames] != [*range(26, 35)]) == (name in BAD)
 
 
+@pytest.mark.usefixtures("_fresh_interpreters")
 @pytest.mark.parametrize(("sent", "what"), [(signal.SIGKILL, "decord crashes"), (signal.SIGSTOP, "decord hangs")])
 def test_a_crash_or_a_hang_costs_one_video(folder, monkeypatch, sent, what):
     with closing(DecordTrial("stops")) as trial:
