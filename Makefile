@@ -3,7 +3,7 @@
 #   make test          run the tests in three processes; each takes whole files, so that fixtures of a module are made once
 #   make test-quick    run the light tests of every package, in three minutes; tests/quick.py has the rule
 #   make test-slow     run the tests that `make test` leaves out because they take long and quicker ones cover most of them;
-#                      this installs Slurm, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
+#                      this installs Slurm and eSpeak NG, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make lint          run ruff and mypy
 #   make docs          write the reference pages that come from the code: commands, settings and rules
@@ -29,7 +29,7 @@ SLURM_PROGRAMS := munged slurmctld slurmd sbatch
 # Where a model's makers cannot be reached, as in CI, tests and demo take a third party's copy with the same sha256.
 models demo: export FACELOOM_THIRD_PARTY_MODELS ?= 1
 
-.PHONY: setup demo test test-quick test-slow test-lowest bench docs lint models machine browser slurm
+.PHONY: setup demo test test-quick test-slow test-lowest bench docs lint models machine browser slurm espeak
 
 setup: $(VENV)/installed
 
@@ -79,6 +79,14 @@ slurm:
 	  exit 1; \
 	fi
 
+# Without it, the test of the real Whisper skips, which fails in CI.
+espeak:
+	@command -v espeak-ng >/dev/null || \
+	if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
+	  apt-get update -q && \
+	  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-upgrade --no-install-recommends espeak-ng; \
+	fi
+
 models: setup
 	$(BIN)/faceloom models fetch
 
@@ -93,7 +101,7 @@ test: models browser
 test-quick: models
 	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -p tests.quick -n 2 --dist loadfile -q
 
-test-slow: models slurm
+test-slow: models slurm espeak
 	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny
 	$(BIN)/python -m pytest -m slow
 
