@@ -50,7 +50,7 @@ def film(folder, man):
     }
     folder.mkdir()
     for name, frames in videos.items():
-        (folder / f"{name}.mp4").write_bytes(encode_sample(frames, FPS, None, SampleVideoConfig(preset="veryfast")))
+        (folder / f"{name}.mp4").write_bytes(encode_sample(frames, FPS, None, SampleVideoConfig()))
     return folder
 
 

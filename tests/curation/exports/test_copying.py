@@ -43,15 +43,7 @@ def build(folder, source=None, **more):
 
 
 @pytest.fixture(scope="module")
-def quick():
-    """The preset that ``conftest.py`` gives each test, also for the first build."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(cutting, "_USUAL", SampleVideoConfig(preset="superfast"))
-        yield
-
-
-@pytest.fixture(scope="module")
-def old(quick, tmp_path_factory):
+def old(tmp_path_factory):
     """The folder of a first build, and the files of its clip."""
     folder = tmp_path_factory.mktemp("old")
     copied, files = export(build(folder), folder / "export")
@@ -88,7 +80,7 @@ def test_another_clip_is_encoded(old, tmp_path, change):
 
 
 def test_another_quality_is_encoded(old, tmp_path, monkeypatch):
-    monkeypatch.setattr(cutting, "_USUAL", SampleVideoConfig(crf=30, preset="superfast"))
+    monkeypatch.setattr(cutting, "_USUAL", SampleVideoConfig(crf=30))
 
     assert not again(old[0], tmp_path)[0]
 

@@ -75,7 +75,7 @@ def tools(task_file: Path) -> Iterator[FaceTools]:
 
 
 def write(path: Path, frames: np.ndarray) -> Path:
-    path.write_bytes(encode_sample(frames, 29.97, None, SampleVideoConfig(preset="veryfast")))
+    path.write_bytes(encode_sample(frames, 29.97, None, SampleVideoConfig()))
     return path
 
 
