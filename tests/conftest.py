@@ -115,6 +115,14 @@ def _no_reserve() -> None:
     cache._KEPT_FREE = 1 << 20
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _transfers_folder() -> Path:
+    """It is made once per process, so it must not lie in the temporary folder of one test."""
+    from faceloom.storage import transfers
+
+    return transfers.current().scratch.folder
+
+
 @pytest.fixture(scope="session")
 def browser() -> Iterator["Browser"]:
     """One for all tests of a process: Playwright's synchronous interface cannot be entered a second time."""
