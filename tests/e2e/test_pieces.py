@@ -13,10 +13,12 @@ pytestmark = pytest.mark.e2e
 SETTINGS = ("video.piece_s=4", "window.most=100000", "sample_video.preset=ultrafast", "run.flow.workers=1")
 
 
-def test_pieces_give_the_same_bytes_with_one_and_two_workers_and_are_fetched_once(s3, tmp_path):
+def test_pieces_give_the_same_bytes_with_one_and_two_workers_and_are_fetched_once(s3, tmp_path, request):
     s3.client().put_object(Bucket=BUCKET, Key="man.mp4", Body=long_man(tmp_path, 3).read_bytes())
     (scratch := tmp_path / "scratch").mkdir()
     for workers in (1, 2):
+        if workers == 2:  # forks would repeat the answers that the networks gave in the first run
+            request.getfixturevalue("_fresh_interpreters")
         chosen = [*SETTINGS, f"run.face.workers={workers}", "run.face.cpus=0.5", f"storage.scratch={scratch}"]
         settings = [
             word for setting in [*chosen, "flow.model=none", "face.encoder=none"] for word in ("--set", setting)
