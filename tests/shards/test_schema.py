@@ -52,6 +52,16 @@ def test_json_does_not_depend_on_key_order() -> None:
     assert encode_field("meta.json", dict(reversed(meta.items()))) == encode_field("meta.json", meta)
 
 
+def test_float16_is_finite_where_numpy_says_so() -> None:
+    every = np.arange(1 << 16, dtype=np.uint16).view(np.float16)
+    flow = np.resize(every[np.isfinite(every)], (13, 60, 90))
+    np.testing.assert_array_equal(decode_field("flow.npy", encode_field("flow.npy", flow)), flow)
+    for bad in every[~np.isfinite(every)]:
+        flow[3, 0, 0] = bad
+        with pytest.raises(ValueError, match="not finite"):
+            encode_field("flow.npy", flow[::-1])
+
+
 @pytest.mark.parametrize("bad", [float("nan"), np.float32(1), {1, 2}])
 def test_json_takes_only_what_json_can_say(bad) -> None:
     with pytest.raises(ValueError, match=r"meta\.json"):
