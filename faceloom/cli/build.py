@@ -1,9 +1,10 @@
 """``faceloom build``: from footage to what a trainer reads."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from typer.core import TyperCommand
 
 from faceloom.cli.answers import note_idle, text_console
 from faceloom.cli.options import (
@@ -32,9 +33,36 @@ from faceloom.storage.location import location
 
 commands = typer.Typer()
 _FEWEST_HOURS, _MOST_HOURS = 0.01, 10_000_000
+_HEADINGS = {
+    "Export for another trainer": ("--for", "--frames", "--size", "--framing", "--pairs", "--voice-references"),
+    "Choose people and clips": (
+        "--person",
+        "--max-per-person",
+        "--max-per-source",
+        "--take",
+        "--seed",
+        "--other-voices",
+    ),
+    "Captions": ("--caption", "--trigger", "--captioner"),
+    "Settings": ("--config", "--set", "--measure"),
+    "Plan and try first": ("--plan", "--sample", "--machine", "--hours", "--limit"),
+}
+"""The panels of ``build --help``, with their options in order. The other options come first, under "Options"."""
 
 
-@commands.command("build", epilog="Example: faceloom build ~/footage --out talks")
+class _WithHeadings(TyperCommand):
+    """Groups the options here, because other commands share their declarations."""
+
+    def __init__(self, **attributes: Any) -> None:
+        super().__init__(**attributes)
+        given: dict[str, Any] = {parameter.opts[0]: parameter for parameter in self.params}
+        headings = {name: heading for heading, names in _HEADINGS.items() for name in names}
+        for name, heading in headings.items():
+            given[name].rich_help_panel = heading
+        self.params = [given[name] for name in given if name not in headings] + [given[name] for name in headings]
+
+
+@commands.command("build", cls=_WithHeadings, epilog="Example: faceloom build ~/footage --out talks")
 def build(
     footage: Annotated[
         Path,
