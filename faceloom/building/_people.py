@@ -1,21 +1,30 @@
 """The step of a build that sorts faces into people, and what it says of them."""
 
 import shlex
+from dataclasses import dataclass
 from pathlib import Path
-
-from rich.console import Console
 
 from faceloom.host._plural import counted
 
 
-def sort_people(dataset: Path, reused: Path | None, console: Console) -> list[str]:
-    """Find the people in ``dataset``, if its settings ask for that. Returns lines that tell of them."""
+@dataclass(frozen=True)
+class People:
+    """How many people were found, and how many of them have samples."""
+
+    found: int
+    with_samples: int
+
+    def lines(self, dataset: Path) -> list[str]:
+        """Tell of the people in ``dataset``, if there are any."""
+        if not self.found:
+            return []
+        found, path = counted(self.found, "person", "people", grouped=True), shlex.quote(str(dataset))
+        return [f"found {found}, {self.with_samples:,} with samples; to list them: faceloom people {path}"]
+
+
+def sort_people(dataset: Path, reused: Path | None) -> People:
+    """Find the people in ``dataset``, if its settings ask for that."""
     from faceloom.shards._people.run import find_people  # imports SciPy
 
-    with console.status("sorting faces into people"):
-        people = find_people(dataset, "build", reused)
-    if not len(people):
-        return []
-    found = counted(len(people["person"].unique()), "person", "people", grouped=True)
-    kept = len(people.select(["person", "track"]).drop_null()["person"].unique())
-    return [f"found {found}, {kept:,} with samples; to list them: faceloom people {shlex.quote(str(dataset))}"]
+    people = find_people(dataset, "build", reused).select(["person", "track"])
+    return People(len(people["person"].unique()), len(people.drop_null()["person"].unique()))

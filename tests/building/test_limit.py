@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 import faceloom
-from faceloom.building import _run
+from faceloom.building import _curating, _preview, _setup
 from faceloom.errors import UserError
 from tests import fetched
 
@@ -33,8 +33,9 @@ def runs(monkeypatch):
         raise UserError("stopped")
 
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
-    monkeypatch.setattr(_run, "connect", lambda _: None)
-    monkeypatch.setattr(_run, "Runner", runner)
+    monkeypatch.setattr(_setup, "connect", lambda _: None)
+    monkeypatch.setattr(_curating, "Runner", runner)
+    monkeypatch.setattr(_preview, "Runner", runner)
     return seen
 
 

@@ -7,7 +7,7 @@ import pytest
 from PIL import Image
 
 import faceloom
-from faceloom.building import _run
+from faceloom.building import _curating, _setup
 from faceloom.curation._photos import read_photos
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.errors import UserError
@@ -52,7 +52,7 @@ def planned(tmp_path, monkeypatch):
     """Runs a build until it would curate, and returns its settings of people."""
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(_run, "connect", lambda _: None)
+    monkeypatch.setattr(_setup, "connect", lambda _: None)
     shutil.copy(fetched.model("demo/man.mp4"), tmp_path)
     (tmp_path / "list.csv").write_text("path,person_id\nman.mp4,Anna\n")
 
@@ -66,7 +66,7 @@ def planned(tmp_path, monkeypatch):
         except StopIteration as stopped:
             return stopped.value
 
-    monkeypatch.setattr(_run, "Runner", runner)
+    monkeypatch.setattr(_curating, "Runner", runner)
     return build
 
 

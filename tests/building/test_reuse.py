@@ -8,7 +8,7 @@ from rich.console import Console
 
 from faceloom.building._request import Request
 from faceloom.building._reuse import EarlierBuild
-from faceloom.building._run import Build
+from faceloom.building._setup import Setup
 from faceloom.curation.budget import sample
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -38,9 +38,9 @@ def old(footage, tmp_path):
 
 
 def would_be_sampled(footage, old, out):
-    build = Build(Request(footage, out, reuse=old.parent), Console(quiet=True))
-    with build._listed() as manifest:
-        return [clip.source_key for clip in sample(build._prepared(build._config, manifest), 9)[0]]
+    setup = Setup(Request(footage, out, reuse=old.parent), Console(quiet=True))
+    with setup.listing() as manifest:
+        return [clip.source_key for clip in sample(setup.prepare_plan(setup.config, manifest), 9)[0]]
 
 
 def test_a_plan_and_a_sample_leave_out_what_was_taken_down_and_write_nothing(footage, old, tmp_path, run, monkeypatch):

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 import ray
 
-from faceloom.building import _run
+from faceloom.building import _setup
 from faceloom.building._footage import list_footage
 from faceloom.building._forecast.footage import footage_left
 from faceloom.building._forecast.pixel_rate import pixel_rate
@@ -52,7 +52,7 @@ def test_a_described_machine_gets_the_plan_that_it_would_make_itself(plan, monke
     monkeypatch.setattr(installation, "_cuda_of_torch", lambda: None)
     from_afar = plan("--machine", NODE, "--hours", 1000)
     monkeypatch.setattr(installation, "_cuda_of_torch", lambda: "12.8")
-    monkeypatch.setattr(_run._foreseen, "nodes", lambda _: [{"CPU": 128.0, "GPU": 8.0, "memory": 700.0 * 2**30}])
+    monkeypatch.setattr(_setup._foreseen, "nodes", lambda _: [{"CPU": 128.0, "GPU": 8.0, "memory": 700.0 * 2**30}])
     monkeypatch.setattr(machine, "gpus", lambda: [machine.Gpu("NVIDIA A800-SXM4-80GB", 81920, 81000, "580.1")] * 8)
     assert plan("--hours", 1000) == from_afar
     assert "computed, not measured" in from_afar
@@ -75,7 +75,7 @@ def test_an_export_counts_and_what_does_not_is_named(plan):
 
 
 def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
-    monkeypatch.setattr(_run, "_PLANNED_FILES", 1)
+    monkeypatch.setattr(_setup, "_PLANNED_FILES", 1)
     assert re.fullmatch(r"12 s, .*assumed for 1 clip", row(plan(), "footage"))
 
 

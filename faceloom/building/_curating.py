@@ -1,0 +1,68 @@
+"""The step of a build that decides the clips and writes their samples."""
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from faceloom.building._request import Request
+from faceloom.building._setup import Setup
+from faceloom.curation.model_files import fetch_large_models
+from faceloom.curation.notes import plan_notes
+from faceloom.curation.preflight import CurationPlan
+from faceloom.curation.run import Runner
+from faceloom.runtime import logs
+from faceloom.runtime.progress import progress_display
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.storage import write_atomic
+
+
+@dataclass(frozen=True)
+class Curated:
+    """What curation has left to do. The dataset has the rest of its result."""
+
+    beyond_limit: int
+    """The number of listed clips that ``--limit`` leaves out."""
+
+
+def curate(setup: Setup, manifest: Path) -> Curated:
+    """Decide the clips of ``manifest`` that are left. Starts no cluster if there are none."""
+    request = setup.request
+    if setup.earlier is not None:
+        setup.earlier.pass_on_takedowns()
+    # Models come before Ray, so that one that cannot be had is reported at once.
+    fetch_large_models(setup.config)
+    plan = setup.prepare_plan(setup.config, manifest)
+    beyond_limit = plan._listed.clips - plan._listed.count(request.limit)
+    if plan.finished:
+        _keep_manifest(request, plan)
+        setup.say(f"note: {note}" for note in plan_notes(plan, setup.config))
+        work = "do" if request.target is None else "curate"
+        which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
+        setup.say([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
+        return Curated(beyond_limit)
+    setup.wanted.refuse_without_photos(setup.config)
+    setup.prompts.check()
+    plan, sizes = setup.join_cluster(manifest, plan)
+    _keep_manifest(request, plan)
+    setup.prompts.remember()
+    log = logs.default_file(request.dataset, "curate")
+    with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
+        runner = Runner(plan, sizes, report, setup.earlier.index() if setup.earlier else None)
+        runner.run()
+    if request.reuse is not None:
+        setup.say(runner._reused.lines(request.reuse))
+    return Curated(beyond_limit)
+
+
+def _keep_manifest(request: Request, plan: CurationPlan) -> None:
+    if request.footage.absolute() == request.manifest.absolute():
+        return
+    with writing(plan.out, "build", "build"):
+        if taken_down := kept_out(plan.out):
+            from faceloom.building._takedown import write_without
+
+            write_without(plan._listed, taken_down, request.manifest)
+            return
+        with plan._listed.file.open("rb") as listed:
+            write_atomic(request.manifest, lambda stream: shutil.copyfileobj(listed, stream))

@@ -1,0 +1,75 @@
+"""``build --plan``: what a run would do, with a forecast or with an estimate from some clips."""
+
+from typing import TYPE_CHECKING
+
+from rich.text import Text
+
+from faceloom.building._hardware import Hardware
+from faceloom.building._setup import Setup
+from faceloom.curation.display import plan_table
+from faceloom.curation.exports._frames import in_words
+from faceloom.curation.model_files import fetch_large_models
+from faceloom.curation.preflight import CurationPlan, PoolSizes
+from faceloom.curation.run import Runner
+from faceloom.runtime.progress import progress_display
+
+if TYPE_CHECKING:
+    from faceloom.curation.budget import Budget
+
+
+def show_plan(setup: Setup, machine: str | None, hours: float | None) -> None:
+    """Print what a run would do, and a forecast. Writes no file and downloads no model.
+
+    ``machine`` and ``hours`` are those of the command: other hardware, and another amount of such footage.
+    """
+    from faceloom.building._forecast.display import forecast_lines
+    from faceloom.building._forecast.machines import described
+
+    other = None if machine is None else described(machine)
+    with setup.listing(downloads=False) as manifest:
+        setup.prompts.check(downloads=False)
+        plan, sizes = setup.fit_plan(manifest, None, other)
+        _print_plan(setup, plan, sizes, other)
+        setup.say(setup.neighbours.plan_lines())
+        hardware = other or Hardware.of_cluster(setup.request.address)
+        setup.say(forecast_lines(setup.request, setup.options, plan, hardware, sizes, hours))
+
+
+def estimate(setup: Setup, clips: int) -> "Budget":
+    """Decide so many ``clips``, drawn from those that are left, and print the plan and what curating all will take.
+
+    A piece of a long video counts as a clip. Nothing of them stays in the output.
+    """
+    from faceloom.curation.budget import budget
+
+    with setup.listing() as manifest:
+        fetch_large_models(setup.config)
+        setup.prompts.check(downloads=False)
+        setup.wanted.refuse_without_photos(setup.config)
+        plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest))
+        _print_plan(setup, plan, sizes)
+        earlier = setup.earlier.index() if setup.earlier else None
+        with progress_display(setup.console, "deciding a sample") as report:
+            estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
+    setup.console.print(estimated.table())
+    if setup.request.target is not None:
+        setup.say(["note: the estimate is for the dataset; the export takes more time and space"])
+    return estimated
+
+
+def _print_plan(setup: Setup, plan: CurationPlan, sizes: PoolSizes, other: Hardware | None = None) -> None:
+    request = setup.request
+    table = plan_table(plan, setup.count_resources(other), sizes)
+    if options := setup.options:
+        shape = f"; {options.size}, {options.framing}" if options.size else ""
+        shape += f"; {options.selection}" if options.selection else ""
+        table.add_row(
+            "export", Text(f"{request.export}: {in_words(options.frames)} frames for {request.target}{shape}")
+        )
+    if prompts := setup.prompts.in_words():
+        table.add_row("prompts", Text(prompts))
+    if request.person:
+        table.add_row("person", Text(setup.wanted.in_words(plan.config)))
+    if setup.transcripts is not None:
+        table.add_row("words", "samples without a transcript get one")
+    setup.console.print(table)

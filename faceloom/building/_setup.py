@@ -1,0 +1,157 @@
+"""What a build and its ``--plan`` both start from: the checked request, the listed footage and the plan of curation."""
+
+import errno
+import math
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from rich.console import Console
+
+from faceloom.building._display import choice_lines
+from faceloom.building._footage import is_given_manifest, list_footage
+from faceloom.building._hardware import Hardware, memory_note
+from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._person.wanted import Wanted, with_export
+from faceloom.building._prompts.run import Prompts
+from faceloom.building._request import Request
+from faceloom.building._reuse import EarlierBuild
+from faceloom.building._transcripts import LateTranscripts
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest.clips import is_manifest
+from faceloom.curation.model_files import weights
+from faceloom.curation.notes import plan_notes
+from faceloom.curation.preflight import (
+    CurationPlan,
+    PoolSizes,
+    _prepare,
+    inside_noise,
+    large_block,
+    measures_on_cpus,
+    pool_sizes,
+)
+from faceloom.errors import UserError
+from faceloom.runtime import _foreseen
+from faceloom.runtime.cluster import connect
+from faceloom.shards._format.decisions import read_decisions
+from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.transfers import attempts
+from faceloom.weights.node_models import bring_to_node
+
+_PLANNED_FILES = 1000
+"""``--plan`` reads the lengths of this many files at most, so that it stays quick."""
+
+
+class Setup:
+    """The settings and inputs of ``request``. Writes nothing to the output. Everything here raises :class:`UserError`."""
+
+    def __init__(self, request: Request, console: Console) -> None:
+        request, self.transcripts = LateTranscripts.split_off(with_export(request))
+        self.console = console
+        self._begun = request.begun_with()
+        self.earlier = None if request.reuse is None else EarlierBuild.at(request.reuse, request.dataset)
+        self.reused_dataset = self.earlier.dataset if self.earlier else None
+        self._notes = [] if self.earlier is None else self.earlier.notes()
+        if self.earlier and self._begun is None and (pieces := self.earlier.overrides(request.recipe.settings())):
+            request = replace(request, overrides=[*pieces, *request.overrides])
+            self._notes.append(f"long videos are cut into the same pieces as in {request.reuse} (--set {pieces[0]})")
+        self.request = request
+        self.config = request.recipe.settings(begun=self._begun)
+        self.options = request.export_options(self.config)
+        self.prompts = Prompts(request, self.reused_dataset, new=self._begun is None)
+        if self.transcripts is not None:
+            self.transcripts.check(self.config)
+        read_decisions(request.dataset)  # refuses a bad line
+        refuse_foreign(request.audit, _is_audit_page)
+        if request.footage != request.manifest:
+            refuse_foreign(request.manifest, is_manifest)
+
+    @contextmanager
+    def listing(self, *, downloads: bool = True) -> Iterator[Path]:
+        """Yield a temporary manifest of the footage. Errors in the block name the footage in its place.
+
+        Sets ``neighbours`` and ``wanted``, and adds the photos of ``--person`` to ``config``. The photos are looked at,
+        unless that takes ``downloads``.
+        """
+        footage = self.request.footage
+        with attempts(self.config.storage) as transfers:
+            manifest = transfers.scratch.file(".parquet")
+            try:
+                self.say(list_footage(footage, manifest, self.request.columns))
+                if self.earlier is not None:
+                    self.earlier.refuse_renamed(manifest)
+                given = is_given_manifest(footage, self.request.columns)
+                self.neighbours = Neighbours(footage, manifest, self.config.beside, is_manifest=given)
+                self.wanted = Wanted.of(self.request, self.config, manifest, self.reused_dataset, downloads=downloads)
+                self.config = self.wanted.fitted(self.config)
+                self.say(self.wanted.notes)
+                yield manifest
+            except UserError as error:
+                raise UserError(str(error).replace(str(manifest), str(footage))) from None
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EACCES, errno.EROFS):
+                    raise
+                raise UserError(
+                    f"{error.filename or self.request.out}: {error.strerror}; free some space or fix the permissions, then "
+                    "run the same command again"
+                ) from None
+
+    def prepare_plan(
+        self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
+    ) -> CurationPlan:
+        """Plan the curation of ``manifest``. Reads the lengths of ``most_read`` files at most."""
+        request = self.request
+        inherited = self.earlier.taken_down() if self.earlier else None  # a plan or a sample gets no receipts
+        with self.console.status("reading the lengths of the clips"):
+            plan = _prepare(
+                config,
+                manifest,
+                request.dataset,
+                request.limit,
+                earlier=earlier,
+                most_read=most_read,
+                inherited=inherited,
+            )
+        return replace(plan, manifest=replace(plan.manifest, path=request.footage))
+
+    def count_resources(self, other: Hardware | None) -> dict[str, float]:
+        """Ray's totals for the cluster, or for ``other`` hardware whose nodes are alike."""
+        if other is None:
+            return _foreseen.resources(self.request.address)
+        return {kind: other.total(kind) for kind in other.nodes[0]}
+
+    def fit_plan(
+        self, manifest: Path, earlier: CurationPlan | None, other: Hardware | None = None
+    ) -> tuple[CurationPlan, PoolSizes]:
+        """Choose the settings for the cluster or for ``other`` hardware, and say what they are.
+
+        Without an ``earlier`` plan, this one is only to be shown.
+        """
+        resources = self.count_resources(other)
+        hardware, begun = other or Hardware.of_cluster(self.request.address), self._begun is not None
+        config = self.wanted.fitted(self.request.recipe.settings(hardware, self._begun))
+        plan = self.prepare_plan(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
+        sizes = pool_sizes(config.run, resources, config)
+        self.say(choice_lines(plan.config, hardware, sizes, begun=begun))
+        notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
+        notes.append(measures_on_cpus(config, resources))
+        self.say(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
+        return plan, sizes
+
+    def join_cluster(self, manifest: Path, plan: CurationPlan) -> tuple[CurationPlan, PoolSizes]:
+        """Bring the models of ``plan`` here, join or start the cluster, and fit the plan to it."""
+        bring_to_node(weights(plan.config))
+        connect(self.request.address)
+        return self.fit_plan(manifest, plan)
+
+    def say(self, lines: Iterable[str]) -> None:
+        """Print ``lines`` without wrapping them."""
+        for line in lines:
+            self.console.print(line, highlight=False, soft_wrap=True)
+
+
+def _is_audit_page(path: Path) -> bool:
+    from faceloom.curation.audit.page.page import is_audit_page
+
+    return is_audit_page(path)

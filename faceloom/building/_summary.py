@@ -1,0 +1,84 @@
+"""The summary at the end of a build, made from the results of its steps."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from faceloom.building._audio_notes import audio_lines
+from faceloom.building._copies import Copies
+from faceloom.building._curating import Curated
+from faceloom.building._decisions.steps import count_drops
+from faceloom.building._display import next_command, review_lines, yield_lines
+from faceloom.building._exporting import Exported
+from faceloom.building._people import People
+from faceloom.building._request import Request
+from faceloom.building._result import BuildResult, result_of
+from faceloom.building._setup import Setup
+from faceloom.building._ungraded import ungraded_lines
+from faceloom.curation._other_voices import samples_with_other_voice
+from faceloom.curation.config import CurationConfig
+from faceloom.host._plural import counted
+
+
+@dataclass(frozen=True)
+class Totals:
+    """The counts of the whole dataset, and the lines on what reviewers have dropped from it."""
+
+    result: BuildResult
+    drops: Sequence[str]
+
+
+def count_yield(request: Request, exported: Exported) -> Totals:
+    """Count the complete dataset, and bring its card up to date with the review."""
+    return Totals(result_of(request, exported.clips), count_drops(request.dataset))
+
+
+@dataclass(frozen=True)
+class SampleNotes:
+    """Lines on the finished samples, by subject."""
+
+    other_voices: Sequence[str]
+    picture: Sequence[str]
+    audio: Sequence[str]
+    prompts: Sequence[str]
+
+
+def inspect_samples(setup: Setup) -> SampleNotes:
+    """Read the ledger and the captions for what the user should know. Writes nothing."""
+    from faceloom.building._drawn import drawn_lines
+
+    dataset = setup.request.dataset
+    voices = []
+    if setup.request.target is None and (marked := samples_with_other_voice(dataset)):
+        voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
+    picture = [*ungraded_lines(dataset), *drawn_lines(dataset, setup.config)]
+    return SampleNotes(voices, picture, list(audio_lines(dataset)), list(setup.prompts.lines()))
+
+
+@dataclass(frozen=True)
+class Results:
+    """What the steps have returned, in their order."""
+
+    curated: Curated
+    file_notes: Sequence[str]
+    people: People
+    chosen: Sequence[str]
+    copies: Copies
+    exported: Exported
+    totals: Totals
+    advice: Sequence[str]
+    notes: SampleNotes
+
+
+def summarise(results: Results, target: str | None, config: CurationConfig) -> list[str]:
+    """Return the summary's lines. What the user acts on comes last, where it stays on the screen."""
+    result, notes = results.totals.result, results.notes
+    following = next_command(result, target, config)
+    if clips := results.curated.beyond_limit:
+        following = f"the same command without --limit, which goes on with {counted(clips, 'more clip')}"
+    footage = [*yield_lines(result, config), *review_lines(result)]
+    people = [*results.people.lines(result.dataset), *results.chosen]
+    left_out = [*results.copies.lines(), *results.totals.drops, *notes.other_voices]
+    quality = [*notes.picture, *notes.audio]
+    captions = [*results.file_notes, *notes.prompts]
+    actions = [*results.advice, f"next: {following}"]
+    return [*footage, *people, *left_out, *quality, *captions, *results.exported.report, *actions]

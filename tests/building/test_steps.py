@@ -1,0 +1,101 @@
+"""The steps of a build and its summary. The build is curated already, so no cluster starts."""
+
+import io
+import re
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from rich.console import Console
+
+from faceloom.building import _run
+from faceloom.building._copies import Copies
+from faceloom.building._steps import Step, StepDisplay
+from faceloom.errors import UserError
+from tests import fetched
+from tests.archives import unpack
+from tests.released.make_builds import FOOTAGE
+from tests.released.make_reviewed import REVIEWED
+
+
+@pytest.fixture
+def build(run, tmp_path, monkeypatch):
+    unpack(Path(__file__).parents[1] / "released/c807b59b.tar.xz", tmp_path)
+    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
+    monkeypatch.chdir(tmp_path)
+    Path("reviewed/audit.html").unlink(missing_ok=True)
+    return lambda *more: run(*REVIEWED, "--out", "reviewed", *more)
+
+
+@pytest.mark.parametrize(("more", "hidden"), [((), {Step.CHOICE}), (("--person", "first"), set())])
+def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
+    code, told, _ = build(*more)
+    names = [step.value for step in Step if step not in {Step.TRANSCRIPTS, *hidden}]
+    expected = [f"step {place} of {len(names)}: {name}" for place, name in enumerate(names, 1)]
+    assert (code, re.findall(r"^step .*", told, re.MULTILINE)) == (0, expected)
+    assert "\x1b" not in told
+
+
+def test_the_summary_goes_from_the_yield_to_the_next_command(build):
+    summary = build()[1].partition("\n\n")[2]
+    subjects = [
+        "in: ",
+        "see: ",
+        "found ",
+        "kept: ",
+        "is a copy",
+        "dropped in review",
+        "prompts: ",
+        "export: ",
+        "next: ",
+    ]
+    assert sorted(subjects, key=summary.index) == subjects
+
+
+def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, monkeypatch):
+    def refuse(*_):
+        raise UserError("refused")
+
+    monkeypatch.setattr(_run, "export", refuse)
+    code, told, error = build()
+    assert (code, error) == (2, "error: refused\n")
+    assert told.endswith(": exporting\n")
+    assert Path("reviewed/audit.html").is_file()
+
+
+def test_a_quiet_build_prints_nothing_and_spends_no_time_on_the_summary(build, monkeypatch):
+    monkeypatch.setattr("faceloom.cli.build.text_console", lambda: Console(quiet=True, force_terminal=True))
+    monkeypatch.delattr(_run, "_try_other_settings")
+    monkeypatch.delattr(_run, "inspect_samples")
+    assert build() == (0, "", "")
+    assert Path("reviewed/audit.html").is_file()
+
+
+def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
+    written, clock = io.StringIO(), [0]
+    monkeypatch.setattr("faceloom.building._steps.time.monotonic", lambda: clock[0])
+    steps = StepDisplay(Console(file=written, width=20))
+
+    def work():
+        for clock[0] in (9, 11, 12, 22):
+            steps.count(clock[0], 30)
+
+    steps.run(Step.COPIES, work)
+    assert written.getvalue().splitlines()[1:] == [f"looking for copies: {done} of 30 blocks" for done in (11, 22)]
+
+
+def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
+    monkeypatch.setenv("TERM", "xterm")
+    written = io.StringIO()
+    steps = StepDisplay(Console(file=written, force_terminal=True), hidden=set(Step) - {Step.LIST, Step.COPIES})
+    steps.run(Step.COPIES, steps.count, 3, 30)
+    assert "step 2 of 2: looking for copies" in written.getvalue()
+    assert "looking for copies: 3 of 30 blocks" in written.getvalue()
+
+
+def test_the_largest_copies_are_named_and_the_others_counted():
+    lines = Copies(Counter({(f"{samples}.mp4", "best.mp4"): samples for samples in range(1, 8)})).lines()
+    assert "leave out 28 samples" in lines[0]
+    assert "7.mp4 is a copy of best.mp4 (7 samples)" in lines[1]
+    assert "and 3 more" in lines[-2]
