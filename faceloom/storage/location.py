@@ -4,6 +4,7 @@ A remote path is a ``UPath`` (package universal_pathlib). It has the interface o
 lists both. :mod:`faceloom.storage.transfers` moves bytes to and from it.
 """
 
+import os
 import re
 from pathlib import Path, PurePath
 from typing import Any, cast
@@ -28,7 +29,7 @@ _S3 = {"max_concurrency": 2, "config_kwargs": {"retries": {"total_max_attempts":
 _OPTIONS: dict[str, dict[str, Any]] = {"s3": _S3, "s3a": _S3}
 
 
-def location(text: str | Path) -> Path:
+def location(text: str | os.PathLike[str]) -> Path:
     """Return the path that a string of a user or a manifest means. A path, such as an option's default, is returned as it is.
 
     Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``, which
@@ -37,7 +38,7 @@ def location(text: str | Path) -> Path:
     for chained URLs, and for a URL with a password or a signature, because credentials must come from the environment.
     """
     if not isinstance(text, str):
-        return text
+        return cast(Path, text) if hasattr(text, "iterdir") else Path(text)
     url = _URL.match(text)
     if url is None:
         return Path(text)
@@ -83,7 +84,7 @@ def _options(protocol: str) -> dict[str, Any]:
     return {"use_listings_cache": False, **_OPTIONS.get(protocol, {})}
 
 
-def local_path(text: str | Path) -> Path:
+def local_path(text: str | os.PathLike[str]) -> Path:
     """Return the path of a file or folder that must be on this machine. Raises :class:`UserError` for a URL."""
     path = location(text)
     if is_remote(path):
