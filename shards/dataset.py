@@ -156,7 +156,7 @@ class DatasetRecord(SealedRecord):
         try:
             data = read_bytes(path)
         except OSError as error:
-            remedy = "give the folder that `faceloom curate` wrote, or the folder `dataset` of a build"
+            remedy = "give the folder that `faceloom build` or `faceloom curate` wrote"
             with suppress(OSError, UserError):
                 if isinstance(error, FileNotFoundError) and (root / "dataset" / name).is_file():
                     remedy = f"it holds a build, so give {root / 'dataset'}"

@@ -13,7 +13,7 @@ from faceloom.storage.transfers import attempts
 commands = typer.Typer()
 
 
-@commands.command("add", epilog="Example: faceloom add dataset flow face-tokens --set run.flow.gpus=0.25")
+@commands.command("add", epilog="Example: faceloom add talks flow face-tokens --set run.flow.gpus=0.25")
 def add(
     dataset: DatasetFolder,
     layers: Annotated[list[str], typer.Argument(metavar="LAYER...", help="What to add: flow, face-tokens, or both.")],

@@ -31,14 +31,14 @@ group = typer.Typer(
     name="audit",
     cls=_Audit,
     help="Show why clips were kept or dropped, and what other thresholds would do.",
-    epilog="Example: faceloom audit dataset --out audit.html",
+    epilog="Example: faceloom audit talks --out audit.html",
     no_args_is_help=True,
 )
 
 
 @group.command(
     "page",
-    epilog="Example: faceloom audit page dataset --out audit.html   (the word page is optional)",
+    epilog="Example: faceloom audit page talks --out audit.html   (the word page is optional)",
 )
 def audit_page(
     dataset: DatasetFolder,
@@ -78,7 +78,7 @@ def audit_page(
 
 
 @commands.command(
-    "calibrate", epilog="Example: faceloom calibrate dataset --statistic head_range_deg --statistic yaw_p95_deg"
+    "calibrate", epilog="Example: faceloom calibrate talks --statistic head_range_deg --statistic yaw_p95_deg"
 )
 def calibrate(
     dataset: DatasetFolder,
@@ -147,7 +147,7 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
 
 
 @commands.command(
-    "what-if", epilog="Example: faceloom what-if dataset --set motion.max_yaw_deg=35 --set character.min_face_px=80"
+    "what-if", epilog="Example: faceloom what-if talks --set motion.max_yaw_deg=35 --set character.min_face_px=80"
 )
 def what_if(
     dataset: DatasetFolder,
@@ -226,7 +226,7 @@ def what_if(
         typer.echo(f"{out}: {counted(moved, 'clip')}", err=as_json)
 
 
-@commands.command("explain", epilog="Example: faceloom explain dataset woman.mp4")
+@commands.command("explain", epilog="Example: faceloom explain talks woman.mp4")
 def explain(
     dataset: DatasetFolder,
     clip: Annotated[str, typer.Argument(metavar="CLIP", help="Clip id or source key.")],
@@ -248,7 +248,7 @@ def explain(
 
 @group.command(
     "sql",
-    epilog="Example: faceloom audit sql dataset \"SELECT source_key, yaw_p95_deg FROM ledger WHERE rule = 'yaw' LIMIT 9\"",
+    epilog="Example: faceloom audit sql talks \"SELECT source_key, yaw_p95_deg FROM ledger WHERE rule = 'yaw' LIMIT 9\"",
 )
 def audit_sql(
     dataset: DatasetFolder,
@@ -291,7 +291,7 @@ def audit_sql(
 
 
 @group.command("apply", hidden=True)  # its former name
-@commands.command("apply", epilog="Example: faceloom apply dataset --set motion.max_yaw_deg=35 --out dataset-frontal")
+@commands.command("apply", epilog="Example: faceloom apply talks --set motion.max_yaw_deg=35 --out talks-frontal")
 def audit_apply(
     dataset: DatasetFolder,
     out: NewDataset,
@@ -320,7 +320,7 @@ def audit_apply(
         )
 
 
-@commands.command("inspect", epilog="Example: faceloom inspect dataset woman.mp4 --out sheets")
+@commands.command("inspect", epilog="Example: faceloom inspect talks woman.mp4 --out sheets")
 def inspect(
     dataset: DatasetFolder,
     clip: Annotated[str | None, typer.Argument(help="Clip id or source key. Default: every kept clip.")] = None,

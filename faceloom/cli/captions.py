@@ -15,7 +15,7 @@ from faceloom.storage.location import local_path
 commands = typer.Typer()
 
 
-@commands.command("captions", epilog="Example: faceloom captions dataset --table captions.csv")
+@commands.command("captions", epilog="Example: faceloom captions talks --table captions.csv")
 def captions(
     dataset: DatasetFolder,
     table: Annotated[

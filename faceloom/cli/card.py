@@ -8,7 +8,7 @@ from faceloom.errors import UserError
 commands = typer.Typer()
 
 
-@commands.command("card", epilog="Example: faceloom card dataset")
+@commands.command("card", epilog="Example: faceloom card talks")
 def card(dataset: DatasetFolder) -> None:
     """Write a dataset's README.md, with sources, licences, rules and counts. Hugging Face `datasets` needs it."""
     from faceloom.shards._format.card import CARD_NAME, update_card

@@ -6,19 +6,20 @@ from typing import Annotated
 import typer
 
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson
+from faceloom.cli.options import AsJson, locate_dataset
 from faceloom.host._plural import counted
-from faceloom.storage.location import location
 
 commands = typer.Typer()
 
 
-@commands.command("copies", epilog="Example: faceloom copies dataset other-dataset")
+@commands.command("copies", epilog="Example: faceloom copies talks interviews")
 def copies(
     datasets: Annotated[
         list[Path],
         typer.Argument(
-            metavar="DATASET...", parser=location, help="Datasets whose clips are compared with one another."
+            metavar="DATASET...",
+            parser=locate_dataset,
+            help="Builds or datasets whose clips are compared with one another.",
         ),
     ],
     min_similarity: Annotated[

@@ -27,7 +27,7 @@ _CLIP = (
 """The columns that ``status --clips --json`` prints for each clip."""
 
 
-@commands.command("verify", epilog="Example: faceloom verify dataset")
+@commands.command("verify", epilog="Example: faceloom verify talks")
 def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference."""
     from faceloom.shards._format.analysis import analysed_parts
@@ -47,7 +47,7 @@ def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         text_console().print(f"{dataset}: every file is intact{also}", soft_wrap=True)
 
 
-@commands.command("status", epilog="Example: faceloom status dataset --clips")
+@commands.command("status", epilog="Example: faceloom status talks --clips")
 def status(
     dataset: DatasetFolder,
     clips: Annotated[bool, typer.Option("--clips", help="List every clip with its outcome.")] = False,

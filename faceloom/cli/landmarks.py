@@ -11,7 +11,7 @@ from faceloom.storage.location import local_path
 group = typer.Typer(
     name="landmarks",
     help="Make videos of drawn landmarks.",
-    epilog="Example: faceloom landmarks render dataset woman.mp4 --out landmarks.mp4",
+    epilog="Example: faceloom landmarks render talks woman.mp4 --out landmarks.mp4",
     no_args_is_help=True,
 )
 
@@ -24,7 +24,7 @@ DrawingStyle = Annotated[
 Smoothed = Annotated[bool, typer.Option("--smooth", help="Remove jitter from the landmarks. This also softens blinks.")]
 
 
-@group.command("render", epilog="Example: faceloom landmarks render dataset woman.mp4 --out landmarks.mp4")
+@group.command("render", epilog="Example: faceloom landmarks render talks woman.mp4 --out landmarks.mp4")
 def landmarks_render(
     dataset: DatasetFolder,
     clip: Annotated[str, typer.Argument(help="Clip id or source key of a kept clip.")],

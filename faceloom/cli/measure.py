@@ -13,7 +13,7 @@ from faceloom.storage.location import local_path
 commands = typer.Typer()
 
 
-@commands.command("measure", epilog="Example: faceloom measure dataset --measure my_file.py:Brightness")
+@commands.command("measure", epilog="Example: faceloom measure talks --measure my_file.py:Brightness")
 def measure(
     dataset: DatasetFolder,
     measures: Measures = None,

@@ -5,7 +5,15 @@ from typing import Annotated
 
 import typer
 
-from faceloom.storage.location import local_path, location
+from faceloom.storage.location import local_path
+
+
+def locate_dataset(text: str) -> Path:
+    """Parse an argument that names an existing dataset, or the build around it."""
+    from faceloom.shards._format.finding import find_dataset
+
+    return find_dataset(text)
+
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
 ConfigSource = Annotated[
@@ -65,9 +73,7 @@ LogFile = Annotated[
 ]
 DatasetFolder = Annotated[
     Path,
-    typer.Argument(
-        metavar="DATASET", parser=location, help="Folder or URL of a dataset, such as OUT/dataset of a build."
-    ),
+    typer.Argument(metavar="DATASET", parser=locate_dataset, help="Folder or URL of a build or a dataset."),
 ]
 NewDataset = Annotated[
     Path,

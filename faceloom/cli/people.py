@@ -8,10 +8,9 @@ import typer
 from rich.table import Table
 
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson
+from faceloom.cli.options import AsJson, locate_dataset
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.storage.location import location
 
 commands = typer.Typer()
 
@@ -20,7 +19,7 @@ _LISTED = 50
 
 @commands.command("people", epilog="Example: faceloom people talks")
 def people(
-    folder: Annotated[Path, typer.Argument(metavar="DIR", parser=location, help="A build or a dataset.")],
+    dataset: Annotated[Path, typer.Argument(metavar="DIR", parser=locate_dataset, help="A build or a dataset.")],
     everybody: Annotated[
         bool, typer.Option("--all", help=f"List everybody, not only the {_LISTED} with most footage.")
     ] = False,
@@ -30,14 +29,11 @@ def people(
 
     If the dataset has changed since its faces were sorted into people, they are sorted again first.
     """
-    from faceloom.shards._format.storage import file_names
     from faceloom.shards._people.listing import list_people
     from faceloom.shards._people.run import find_people
     from faceloom.shards._selecting.traits import read_traits
-    from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+    from faceloom.shards.dataset import DatasetRecord
 
-    is_build = not (folder / RECORD_NAME).exists() and RECORD_NAME in file_names(folder / "dataset")
-    dataset = folder / "dataset" if is_build else folder
     with text_console(stderr=True).status("sorting faces into people"):
         lanes, record = find_people(dataset), DatasetRecord.load(dataset)
         if not len(lanes) and not record.config.get("people", {}).get("find"):

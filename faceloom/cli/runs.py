@@ -118,7 +118,7 @@ def curate(
             console.print(f"note: {small}", highlight=False, soft_wrap=True)
 
 
-@encoding.command("encode", epilog="Example: faceloom encode dataset --set codec.codec=pixels")
+@encoding.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")
 def encode(
     dataset: DatasetFolder,
     source: ConfigSource = None,

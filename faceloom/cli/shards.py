@@ -34,12 +34,12 @@ commands = typer.Typer()
 group = typer.Typer(
     name="shards",
     help="Show what a dataset's shards contain, or repack them.",
-    epilog="Example: faceloom shards stats dataset",
+    epilog="Example: faceloom shards stats talks",
     no_args_is_help=True,
 )
 
 
-@group.command("stats", epilog="Example: faceloom shards stats dataset --json")
+@group.command("stats", epilog="Example: faceloom shards stats talks --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Show how many shards, samples and bytes a dataset has, by layer and field."""
     from faceloom.shards._format.stats import analysis_stats, stats
@@ -77,7 +77,7 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         console.print(table)
 
 
-@group.command("composition", epilog="Example: faceloom shards composition dataset --take 20h")
+@group.command("composition", epilog="Example: faceloom shards composition talks --take 20h")
 def shards_composition(
     dataset: DatasetFolder,
     top: Annotated[int, typer.Option(min=1, metavar="N", help="List the N largest values of each category.")] = 10,
@@ -123,7 +123,7 @@ def shards_composition(
 
 
 @group.command(
-    "repack", epilog="Example: faceloom shards repack dataset --out frontal --shuffle 0 --where 'yaw_range_deg < 30'"
+    "repack", epilog="Example: faceloom shards repack talks --out frontal --shuffle 0 --where 'yaw_range_deg < 30'"
 )
 def shards_repack(
     dataset: DatasetFolder,
@@ -181,14 +181,14 @@ def shards_repack(
 
 
 @group.command("export", hidden=True)  # its former name
-@commands.command("export-clips", epilog="Example: faceloom export-clips dataset --for diffsynth --out wan-i2v")
+@commands.command("export-clips", epilog="Example: faceloom export-clips talks --for diffsynth --out wan-i2v")
 def shards_export(
     dataset: Annotated[
         Path,
         typer.Argument(
             metavar="DATASET",
             parser=location,
-            help="Folder or URL of a dataset. With --check: any folder or list for the trainer.",
+            help="Folder or URL of a build or a dataset. With --check: any folder or list for the trainer.",
         ),
     ],
     trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS)],
@@ -270,6 +270,7 @@ def shards_export(
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
+    from faceloom.shards._format.finding import find_dataset
     from faceloom.shards._selecting.selection import selection_of
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
@@ -279,7 +280,7 @@ def shards_export(
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     plan = prepare(
-        dataset,
+        find_dataset(dataset),
         out,
         trainer,
         frames,

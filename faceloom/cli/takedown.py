@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, PlanOnly
+from faceloom.cli.options import AsJson, PlanOnly, locate_dataset
 from faceloom.host._plural import counted
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
     from faceloom.shards._removing.takedown import Found
@@ -30,11 +30,13 @@ _NOT_REACHED = (
 )
 
 
-@commands.command("takedown", epilog="Example: faceloom takedown dataset other-dataset --person anna --plan")
+@commands.command("takedown", epilog="Example: faceloom takedown talks interviews --person anna --plan")
 def takedown(
     datasets: Annotated[
         list[Path],
-        typer.Argument(metavar="DATASET...", parser=location, help="Datasets to remove it from: folders or URLs."),
+        typer.Argument(
+            metavar="DATASET...", parser=locate_dataset, help="Builds or datasets to remove it from: folders or URLs."
+        ),
     ],
     sources: Annotated[
         list[str] | None,

@@ -8,7 +8,7 @@ import typer
 
 from faceloom import config
 from faceloom.cli.answers import note_idle, text_console
-from faceloom.cli.options import ConfigSource, Overrides, RayAddress
+from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import UserError
 from faceloom.storage.location import local_path, location
 
@@ -17,7 +17,7 @@ commands = typer.Typer()
 
 @commands.command(
     "train",
-    epilog="Example: faceloom train --data dataset --held-out held-out --out run   (or: torchrun … -m faceloom.training …)",
+    epilog="Example: faceloom train --data talks --held-out held-out --out run   (or: torchrun … -m faceloom.training …)",
 )
 def train(
     data: Annotated[
@@ -25,8 +25,8 @@ def train(
         typer.Option(
             "--data",
             metavar="DATASET",
-            parser=location,
-            help="Dataset with latents. Repeat the option to mix several datasets in proportion to their sizes.",
+            parser=locate_dataset,
+            help="Build or dataset with latents. Repeat the option to mix several datasets in proportion to their sizes.",
         ),
     ] = None,
     out: Annotated[
@@ -39,8 +39,8 @@ def train(
         typer.Option(
             "--held-out",
             metavar="DATASET",
-            parser=location,
-            help="Held-out dataset for validation losses and videos. It is not trained on.",
+            parser=locate_dataset,
+            help="Held-out build or dataset for validation losses and videos. It is not trained on.",
         ),
     ] = None,
     resume: Annotated[

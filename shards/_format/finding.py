@@ -7,7 +7,8 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage import transfers
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import file_system, is_remote, location
+from faceloom.storage.storage_errors import is_transient
 
 DATASET_FOLDER = "dataset"
 """Where a build keeps its dataset."""
@@ -20,21 +21,28 @@ def find_dataset(path: str | os.PathLike[str]) -> Path:
     No folder is listed. Raises :class:`UserError` for a URL that :func:`location` refuses, or whose storage keeps failing.
     """
     given = location(path)
-    return next((folder for folder in (given, given / DATASET_FOLDER) if _has_record(folder)), given)
+    return given / DATASET_FOLDER if is_build(given) else given
 
 
-def _has_record(folder: Path) -> bool:
-    record: Any = folder / RECORD_NAME
-    if not is_remote(record):
-        return os.path.exists(record)  # noqa: PTH110 - Path.exists may raise
+def is_build(folder: Path | str) -> bool:
+    """Whether ``folder`` holds a dataset as a build does, and is no dataset itself. A string may be any URL of fsspec."""
+    return _lacks(folder, RECORD_NAME) and not _lacks(folder, f"{DATASET_FOLDER}/{RECORD_NAME}")
+
+
+def _lacks(folder: Any, file: str) -> bool:
+    if not ("://" in folder if isinstance(folder, str) else is_remote(folder)):
+        return not os.path.exists(Path(folder, file))  # noqa: PTH110 - Path.exists may raise
+    system, root = file_system(folder) if isinstance(folder, str) else (folder.fs, folder.path)
+    name, key = (f"{str(each).rstrip('/')}/{file}" for each in (folder, root))
     try:
         # Not `exists`: on S3, that lists the folder if the file is missing.
         transfers.current().run(
-            f"reading {record}", lambda: record.fs.cat_file(record.path, start=0, end=1, **transfers.plain(record.fs))
+            f"reading {name}", lambda: system.cat_file(key, start=0, end=1, **transfers.plain(system))
         )
-    except (FileNotFoundError, PermissionError):
-        return False  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
-    except OSError as error:
-        # The reader would wait through all the tries again.
-        raise UserError(f"no readable dataset at {folder}: {record}: {error.strerror or error}") from None
-    return True
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return True  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
+    except Exception as error:  # every fsspec backend has its own exceptions
+        # The reader reports all other errors. For this one, it would wait through all the tries again.
+        if is_transient(error.__cause__ or error):
+            raise UserError(f"cannot read {name}: {getattr(error, 'strerror', error)}") from error
+    return False

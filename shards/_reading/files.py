@@ -9,6 +9,7 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.shards._format.decisions import DECISIONS_NAME
+from faceloom.shards._format.finding import DATASET_FOLDER, is_build
 from faceloom.shards._format.left_out import FILES, read_dropped, read_left_out
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
@@ -24,7 +25,7 @@ _FILE = "file://"
 
 
 class DatasetFiles:
-    """The files of the dataset at ``root``. If there is a ``cache``, all of them are read through it.
+    """The files of the dataset at ``root``, which may be a build. If there is a ``cache``, all of them are read through it.
 
     Raises :class:`UserError` if the root is not on this machine and there is no cache.
     """
@@ -37,6 +38,8 @@ class DatasetFiles:
                 f"{root} is not on this machine; copy it with `faceloom shards repack {root} --out DIR`, or in Python give "
                 "the dataset a cache (a folder and a size)"
             )
+        if is_build(self.root):
+            self.root = self.name(DATASET_FOLDER)
 
     def name(self, file: str) -> str:
         """The full name of ``file``, for messages."""

@@ -31,9 +31,9 @@ def test_an_adapter_lowers_the_held_out_loss_and_animates_as_its_merged_export_d
     cheap = sets(*CHEAP_SETTINGS, "flow.every=4", "face.encoder=patches", "copies.keep=all")
     faceloom("build", tmp_path / "footage", "--out", tmp_path / "talks", "--config", "demo", *cheap)
     on_cpu = sets("codec.codec=pixels", "run.gpus=0", "run.workers=1")
-    faceloom("encode", tmp_path / "talks/dataset", "--config", "lora", *on_cpu)
+    faceloom("encode", tmp_path / "talks", "--config", "lora", *on_cpu)
     for name in CLIPS:
-        done("shards", "repack", "talks/dataset", "--out", name, "--where", f"source_key = '{name}.mp4'")
+        done("shards", "repack", "talks", "--out", name, "--where", f"source_key = '{name}.mp4'")
 
     save_export(tmp_path / "base")
     short = sets(*TINY, "model.init=base", "stages.lora.steps=10", "batch.size=1")

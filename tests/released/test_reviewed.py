@@ -86,7 +86,8 @@ def test_the_adapter_gives_the_weights_that_the_release_merged():
 def test_its_run_resumes_under_a_later_version_and_ends_with_the_same_adapter(run):
     assert json.loads(Path("lora/run.json").read_text())["faceloom"] == "0.1.0"
     begun = files(Path("lora/checkpoints/step-00000002"))
-    done(run(*TRAIN, "--resume"))
+    # It began with --data dataset. The folder around that is laid out like a build.
+    done(run(*("." if word == "dataset" else word for word in TRAIN), "--resume"))
     assert files(Path("lora/checkpoints/step-00000002")) == begun != {}
     done(run("export", "lora/checkpoints/step-00000004", "--layout", "adapter", "--out", "resumed"))
     resumed, released = (load_file(f"{folder}/adapter_model.safetensors") for folder in ("resumed", "adapter"))

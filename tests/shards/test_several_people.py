@@ -195,7 +195,6 @@ def test_a_user_learns_how_to_name_one_person_and_what_stays_of_them(tmp_path, r
         f"--track {row.track}: {side}, 0:00.0 to 0:08.0, 2 samples" for row, side in zip(call, SIDES, strict=False)
     )
 
-    assert f"it holds a build, so give {root}" in run("takedown", tmp_path, "--source", "call.mp4")[2]
     assert "did you mean --source calls/call.mp4?" in run("takedown", root, "--source", "footage/call.mp4")[2]
     assert "--track" not in run("takedown", root, "--source", "other.mp4", "--plan")[1]
     told = run("takedown", root, "--source", "calls/call.mp4", "--plan")[1]

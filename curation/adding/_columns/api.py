@@ -17,6 +17,7 @@ from faceloom.runtime import _foreseen, logs
 from faceloom.runtime._calls import calling, expanded, overrides_of
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import progress_display
+from faceloom.shards._format.finding import find_dataset
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
 
@@ -31,7 +32,7 @@ def measure(
     address: str | None = None,
     quiet: bool = False,
 ) -> dict[str, Measured]:
-    """Measure the samples of a finished ``dataset``, and add the values to its ledger. Returns each result by its name.
+    """Measure the samples of a finished build or ``dataset``, and add the values to its ledger. Returns the results by name.
 
     The same call resumes, and measures samples that were added. A measure that has changed needs ``replace``. The other
     arguments are those of :func:`faceloom.build`. Raises :class:`faceloom.errors.UserError` with the cause and the remedy.
@@ -42,7 +43,9 @@ def measure(
     source = None if config is None else str(expanded(config))
     with calling(quiet) as console:
         return carry_out(
-            prepare(expanded(dataset), given, source, overrides_of(settings), replace=replace), console, address
+            prepare(find_dataset(expanded(dataset)), given, source, overrides_of(settings), replace=replace),
+            console,
+            address,
         )
 
 
