@@ -21,6 +21,7 @@ from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 Report = Callable[[str, int, int], None]
@@ -74,7 +75,7 @@ class Animator(InputFormat, Protocol):
         ...
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Pair:
     """A portrait, the driving video that animates it, and the files to write."""
 
@@ -82,6 +83,14 @@ class Pair:
     driving: Path
     out: Path
     side_by_side: Path | None = None
+
+    def __init__(self, portrait: AnyPath, driving: AnyPath, out: AnyPath, side_by_side: AnyPath | None = None) -> None:
+        vars(self).update(
+            portrait=location(portrait),
+            driving=location(driving),
+            out=location(out),
+            side_by_side=None if side_by_side is None else location(side_by_side),
+        )
 
 
 @dataclass(frozen=True)

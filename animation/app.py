@@ -18,6 +18,7 @@ from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.upload_process import Apart
 from faceloom.errors import UserError
 from faceloom.runtime.progress import duration
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.scratch import Scratch
 
 STEPS = (5, 10, 20, 25, 50)
@@ -35,7 +36,8 @@ footer { display: none !important; }
 class Studio:
     """Handles the events of the page. Owns two processes and the folder of their files."""
 
-    def __init__(self, checkpoint: str, config: AnimateConfig, folder: Path) -> None:
+    def __init__(self, checkpoint: str, config: AnimateConfig, folder: AnyPath) -> None:
+        folder = location(folder)
         self.folder = folder
         self._checkpoint = checkpoint
         self._config = config

@@ -29,6 +29,7 @@ from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import pool_size, refuse_unreserved_gpu
 from faceloom.shards._format.storage import make_folder, remove_temporaries
 from faceloom.shards._reading.local_copy import local_model
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 LEASE = "driver.animate.json"
@@ -58,12 +59,13 @@ class BatchPlan:
         return tuple(row for row in self.rows if row.name not in self.done)
 
 
-def plan_batch(checkpoint: Path, config: AnimateConfig, rows: list[Row], folder: Path) -> BatchPlan:
+def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], folder: AnyPath) -> BatchPlan:
     """Plan a batch. A pair is done if ``folder`` has its complete video and the video is newer than its files.
 
     Raises :class:`UserError` if the folder cannot be created, if its videos were made differently, or if a file in the way
     was not made by Faceloom.
     """
+    checkpoint, folder = location(checkpoint), location(folder)
     refuse_unreserved_gpu(config.load.device, config.batch.gpus, device_key="load.device", gpus_key="batch.gpus")
     folder = folder.absolute()
     try:

@@ -14,6 +14,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FPS
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import Layout, RenderConfig, TrainConfig
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
@@ -145,8 +146,9 @@ def find_checkpoint(
     return found if adapter is None else _with_adapter(found, adapter)
 
 
-def checkpoint_digest(folder: Path) -> str:
+def checkpoint_digest(folder: AnyPath) -> str:
     """The sha256 over names and bytes of a checkpoint's JSON files and tensors. It takes seconds for 10 GB."""
+    folder = location(folder)
     digest = hashlib.sha256()
     for path in sorted({path for pattern in _FILES for path in folder.glob(pattern)}):
         digest.update(f"{path.relative_to(folder).as_posix()} {file_sha256(path)}\n".encode())

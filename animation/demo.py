@@ -22,6 +22,7 @@ from faceloom.evaluation.track import FaceTracker
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.video import decode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.export import RECORD, export
 from faceloom.training.run_folder import CHECKPOINTS
@@ -48,7 +49,7 @@ _SHEET_PX = (240, 160)
 
 
 def animate_held_out(
-    run: Path, dataset: Path, source_keys: Collection[str], out: Path, config: AnimateConfig
+    run: AnyPath, dataset: AnyPath, source_keys: Collection[str], out: AnyPath, config: AnimateConfig
 ) -> Results:
     """Animate the first frame of each clip with the motion of the whole clip, and compare the result with the clip.
 
@@ -63,6 +64,7 @@ def animate_held_out(
 
     If ``out`` already has the results of the run's last checkpoint, nothing is computed. Raises :class:`UserError`.
     """
+    run, dataset, out = location(run), location(dataset), location(out)
     newest = latest_checkpoint(run / CHECKPOINTS)
     assert newest is not None
     summary = out / _SUMMARY

@@ -4,7 +4,6 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 from rich.console import Console
@@ -21,6 +20,7 @@ from faceloom.animation.animate import Animation, Report
 from faceloom.animation.results import TABLE
 from faceloom.runtime.failures import failure_lines
 from faceloom.runtime.progress import duration
+from faceloom.storage.location import AnyPath, location
 
 _PLAIN_EVERY_S = 10.0
 
@@ -80,8 +80,9 @@ def as_line(made: Animation) -> str:
     )
 
 
-def outcome_lines(rows: Sequence[Mapping[str, Any]], folder: Path) -> Iterator[str]:
+def outcome_lines(rows: Sequence[Mapping[str, Any]], folder: AnyPath) -> Iterator[str]:
     """How many pairs of a batch were animated, and the first ones that failed."""
+    folder = location(folder)
     failed = [row for row in rows if row["outcome"] == "failed"]
     yield f"{folder}: {len(rows) - len(failed)} animated, {len(failed)} failed; results: {folder / TABLE}"
     yield from failure_lines(failed, "name")

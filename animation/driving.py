@@ -22,6 +22,7 @@ from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk_backend import carry_robustly
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
 
 Motion = Literal["relative", "self"]
 """``relative``: the portrait takes on the expression of the driving video. Its head turns as in the driving video, starting
@@ -83,13 +84,14 @@ class Drawings(Sequence[NDArray[np.uint8]]):
 
 
 def read_driving_video(
-    path: Path, fps: int, reader: FaceReader, report: Callable[[int, int], None] = lambda _done, _of: None
+    path: AnyPath, fps: int, reader: FaceReader, report: Callable[[int, int], None] = lambda _done, _of: None
 ) -> DrivingVideo:
     """Find the face in the video ``path``, sampled ``fps`` times per second.
 
     ``report`` is called with the number of frames searched so far and that of all frames. Raises :class:`UserError` that
     names the file and the remedy if the video cannot be decoded or shows no face.
     """
+    path = location(path)
     with naming(path, "driving"):
         probed = probe(str(path))
         shown = sample_indices(probed.pts_s, fps)

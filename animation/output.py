@@ -15,17 +15,18 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, sound_bloc
 from faceloom.curation.landmark_videos import scaled
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import replacement
+from faceloom.storage.location import AnyPath, location
 
 
 def write_videos(
     frames: Iterable[NDArray[np.uint8]],
     driving: DrivingVideo,
-    out: Path,
+    out: AnyPath,
     config: SampleVideoConfig,
     *,
     sound: bool,
     portrait: Picture,
-    side_by_side: Path | None = None,
+    side_by_side: AnyPath | None = None,
 ) -> None:
     """Write ``frames`` to ``out`` as H.264 in MP4, yuv420p.
 
@@ -34,6 +35,8 @@ def write_videos(
     lines. With ``sound``, both files have the driving video's sound, starting at its first frame. If anything fails, no
     file is created or changed. Raises :class:`UserError` if a file cannot be written.
     """
+    out = location(out)
+    side_by_side = None if side_by_side is None else location(side_by_side)
     with ExitStack() as files:
         main = files.enter_context(_video(out, driving, sound, config))
         if side_by_side is None:

@@ -10,6 +10,7 @@ from faceloom.animation.result_names import Asked, name_all
 from faceloom.errors import UserError
 from faceloom.inputs import tables
 from faceloom.inputs.cell_values import local_file, whole
+from faceloom.storage.location import AnyPath, location
 
 COLUMNS, OPTIONAL = ("portrait", "driving"), ("name", "seed")
 _KNOWN: tables.Columns = {
@@ -30,18 +31,20 @@ class Row:
     driving: Path
     seed: int
 
-    def pair(self, folder: Path) -> Pair:
+    def pair(self, folder: AnyPath) -> Pair:
         """The pair, with its result in ``folder``."""
+        folder = location(folder)
         return Pair(self.portrait, self.driving, folder / f"{self.name}.mp4")
 
 
-def read_pairs(table: Path, seed: int, say: Callable[[str], None] = lambda _note: None) -> list[Row]:
+def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _note: None) -> list[Row]:
     """Read the rows of ``table``: columns portrait and driving, and optionally name and seed.
 
     Paths are relative to the table's folder. A row without a name is named after its two files, and a row without a seed
     gets ``seed``. ``say`` receives a note about columns that are not used. Raises :class:`UserError` that names the line and
     the remedy. Does not check that the files exist.
     """
+    table = location(table)
     opened = tables.Table(table, _KNOWN, COLUMNS, "--batch", held=True, full=True)
     if opened.others:
         say(f"{table}: not used: {', '.join(opened.others)}")
@@ -53,8 +56,9 @@ def read_pairs(table: Path, seed: int, say: Callable[[str], None] = lambda _note
     return [Row(name, one.portrait, one.driving, one.seed) for name, one in zip(names, asked, strict=True)]
 
 
-def refuse_absent(rows: Sequence[Row], table: Path) -> None:
+def refuse_absent(rows: Sequence[Row], table: AnyPath) -> None:
     """Raise :class:`UserError` if no row has both its files, as when the table has been moved."""
+    table = location(table)
     for row in rows:
         if os.path.exists(row.portrait) and os.path.exists(row.driving):  # noqa: PTH110 - raises nothing on a closed folder
             return

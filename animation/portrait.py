@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass
 from functools import cached_property
-from pathlib import Path
 from typing import Literal
 
 import cv2
@@ -21,6 +20,7 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, to_crop
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.encoding.drawings import REFERENCE_STYLE
 
 FOREHEAD, CHIN = 10, 152
@@ -89,13 +89,14 @@ class Portrait:
         return to_crop(points, (self.record.width, self.record.height), crop, (WIDTH, HEIGHT))
 
 
-def read_portrait(path: Path, reader: FaceReader, config: PortraitConfig) -> Portrait:
+def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> Portrait:
     """Read the portrait in the image file ``path``.
 
     The largest face is used. A picture that is too large for a video is scaled down first. Raises :class:`UserError` that
     names the file and the remedy if the file cannot be read, if it shows no face or one below ``config.min_face_px``, or if
     with ``stitch: never`` part of the face is outside the frame.
     """
+    path = location(path)
     notes = []
     picture, shrunk = _fitting(read_image(path))
     if shrunk:

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -14,6 +13,7 @@ from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage.location import AnyPath, location
 
 TABLE = "animations.parquet"
 
@@ -67,17 +67,19 @@ class Outcome:
         return cells
 
 
-def write_results(folder: Path, cells: Sequence[Mapping[str, Any]], run: Mapping[str, str]) -> None:
+def write_results(folder: AnyPath, cells: Sequence[Mapping[str, Any]], run: Mapping[str, str]) -> None:
     """Write the table of ``folder``, whole or not at all. ``run`` is what determines the videos apart from their pairs."""
+    folder = location(folder)
     table = pa.Table.from_pylist([dict(row) for row in cells], SCHEMA.with_metadata(dict(run)))
     write_atomic(folder / TABLE, lambda stream: pq.write_table(table, stream))
 
 
-def read_results(folder: Path, run: Mapping[str, str]) -> dict[str, dict[str, Any]]:
+def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     """The rows of an earlier table of ``folder``, by name; empty if there is none.
 
     Raises :class:`UserError` if the table cannot be read, or if its videos were made with another ``run``.
     """
+    folder = location(folder)
     path = folder / TABLE
     if not path.exists():
         return {}
@@ -95,8 +97,9 @@ def read_results(folder: Path, run: Mapping[str, str]) -> dict[str, dict[str, An
     return {row["name"]: row for row in table.to_pylist()}
 
 
-def still_holds(cells: Mapping[str, Any], row: Row, folder: Path) -> bool:
+def still_holds(cells: Mapping[str, Any], row: Row, folder: AnyPath) -> bool:
     """Whether ``cells``, from an earlier run, describe a video of ``row`` that exists and is newer than both its files."""
+    folder = location(folder)
     asked = {"portrait": str(row.portrait), "driving": str(row.driving), "seed": row.seed, "outcome": "animated"}
     if any(cells.get(name) != value for name, value in asked.items()):
         return False

@@ -15,6 +15,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import LEDGER_FOLDER, ManifestSummary, ledger_path
+from faceloom.storage.location import AnyPath, location
 
 _READ_CLIPS = 4096
 
@@ -62,7 +63,11 @@ class Additions:
 
 
 def additions(
-    manifest: Manifest, limit: int | None, out: Path, before: ManifestSummary | None, taken_down: KeptOut | None = None
+    manifest: Manifest,
+    limit: int | None,
+    out: AnyPath,
+    before: ManifestSummary | None,
+    taken_down: KeptOut | None = None,
 ) -> Additions | None:
     """What ``manifest`` adds to the dataset ``out``, made so far as ``before`` says; None if it is the one of ``before``.
 
@@ -70,6 +75,7 @@ def additions(
     What was ``taken_down``, by default from ``out``, does not come back. Raises :class:`UserError` if the manifest has none
     of the clips that the dataset has.
     """
+    out = location(out)
     taken_down = taken_down or kept_out(out)
     if before is None:
         return _find(manifest, limit, out, _blocks(out), taken_down) if taken_down else None

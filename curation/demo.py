@@ -16,6 +16,7 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.dataset import RECORD_NAME
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import models
 from faceloom.weights.node_models import bring_to_node
 
@@ -54,12 +55,13 @@ DEMO = (
 )
 
 
-def demo_clips(folder: Path) -> list[Clip]:
+def demo_clips(folder: AnyPath) -> list[Clip]:
     """Write the demo's videos into ``folder`` and return their clips in the order of :data:`DEMO`.
 
     The files have the same bytes every time. Raises :class:`UserError` if the footage is not available or ``folder`` cannot
     be written to.
     """
+    folder = location(folder)
     files = bring_to_node(dict.fromkeys((clip.footage for clip in DEMO), "the demo"))
     folder = folder.absolute()
     try:
@@ -75,12 +77,13 @@ def demo_clips(folder: Path) -> list[Clip]:
     return [Clip("demo", clip.name, str(folder / clip.name), licence=licences[clip.footage]) for clip in DEMO]
 
 
-def landmark_videos(dataset: Path, videos: Path, folder: Path) -> tuple[Path, Path]:
+def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple[Path, Path]:
     """Write two videos: the woman's landmarks beside her frames, and her motion on an astronaut's face. Returns both paths.
 
     ``videos`` is the folder that :func:`demo_clips` wrote to; the portrait is written there too. A file that is newer than
     its inputs is left as it is. Raises :class:`UserError`.
     """
+    dataset, videos, folder = location(dataset), location(videos), location(folder)
     make_folder(folder.absolute())
     whole, woman = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
     portrait = videos / whole.name

@@ -5,7 +5,6 @@ His face is too small for the default thresholds; the packaged config ``demo`` k
 
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 
 import numpy as np
 
@@ -13,6 +12,7 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import models
 from faceloom.weights.node_models import bring_to_node
 
@@ -90,8 +90,9 @@ def man() -> tuple[np.ndarray, float]:
     return frames[:, :, : frames.shape[2] // 2 * 2], source.fps  # H.264 with 4:2:0 chroma needs an even width
 
 
-def man_clips(folder: Path) -> list[Clip]:
+def man_clips(folder: AnyPath) -> list[Clip]:
     """Write the man's video and :data:`VARIATIONS` of it into ``folder`` and return their clips; equal bytes every time."""
+    folder = location(folder)
     folder = folder.absolute()
     make_folder(folder)
     whole = bring_to_node({MAN: "faceloom demo --long"})[MAN].read_bytes()

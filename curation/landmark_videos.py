@@ -19,18 +19,20 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.stored import record_of
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 Mode = Literal["self", "relative", "cross"]
 
 
 def render_clip(
-    dataset: Path,
+    dataset: AnyPath,
     clip: str,
-    out: Path,
+    out: AnyPath,
     mode: Mode = "self",
     reference: str | None = None,
     style: str = "a1_3d",
@@ -43,6 +45,7 @@ def render_clip(
     frame is used. The reference is shown between the frames and the landmarks. Frames that only repeat the clip's last one
     are left out. Raises :class:`UserError`.
     """
+    dataset, out = find_dataset(dataset), location(out)
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video)
@@ -77,9 +80,9 @@ def render_clip(
 
 
 def retarget(
-    portrait: Path,
-    driving: Path,
-    out: Path,
+    portrait: AnyPath,
+    driving: AnyPath,
+    out: AnyPath,
     style: str = "a1_3d",
     smoothed: bool = False,
     backend_name: BackendName = "mediapipe",
@@ -92,6 +95,7 @@ def retarget(
     done. Frames are decoded twice instead of being kept, so that memory does not grow with the length of the video. Raises
     :class:`UserError` that names the file if one cannot be read or shows no face.
     """
+    portrait, driving, out = location(portrait), location(driving), location(out)
     _check_style(style)
     check_writable(out)
     refuse_foreign(out, is_video, inputs=(portrait, driving))

@@ -9,7 +9,6 @@ to run. What a run cost is stored apart, in ``telemetry/``.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -23,9 +22,11 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.errors import UserError
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.signatures import Signature
 from faceloom.shards._format.storage import file_names, parquet_sources, write_table
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path, part_name
+from faceloom.storage.location import AnyPath, location
 
 
 def statistic_fields(statistics: Iterable[Statistic]) -> list[pa.Field]:
@@ -133,7 +134,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
 
 
 def write_fragment(
-    root: Path,
+    root: AnyPath,
     part: int,
     decisions: Sequence[Decision],
     run: str,
@@ -145,7 +146,7 @@ def write_fragment(
     ``run`` is the configuration fingerprint of the run. A resumed run refuses fragments that have another one. ``own``
     are the statistics of added measures, which become the last columns but for their ``texts`` (meaning by column).
     """
-    write_table(ledger_path(root, part), _fragment(decisions, run, own, texts))
+    write_table(ledger_path(location(root), part), _fragment(decisions, run, own, texts))
 
 
 def _fragment(
@@ -158,8 +159,9 @@ def _fragment(
     return pa.Table.from_pylist(rows, schema)
 
 
-def write_telemetry(root: Path, part: int, decisions: Sequence[Decision]) -> None:
+def write_telemetry(root: AnyPath, part: int, decisions: Sequence[Decision]) -> None:
     """Write what each step of each clip of block ``part`` cost. Any Parquet tool can read the file."""
+    root = location(root)
     rows = [
         {"clip_id": d.clip.clip_id, "stage": stage, "wall_s": wall, "cpu_s": d.cpu_s.get(stage, 0.0)}
         for d in decisions
@@ -168,19 +170,21 @@ def write_telemetry(root: Path, part: int, decisions: Sequence[Decision]) -> Non
     write_table(root / TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
 
 
-def committed(root: Path, blocks: int) -> set[int]:
+def committed(root: AnyPath, blocks: int) -> set[int]:
     """The blocks that have a ledger fragment."""
+    root = location(root)
     names = file_names(root / LEDGER_FOLDER)
     return {block for block in range(blocks) if ledger_path(root, block).name in names}
 
 
-def read_ledger(root: Path, columns: Sequence[str] | None = None) -> pa.Table:
+def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table:
     """All fragments of a dataset in manifest order; an empty table if there is none yet.
 
     Has those of ``columns`` that exist in the ledger, by default all. Raises :class:`UserError` naming a fragment that cannot
     be read.
     """
     names = list(columns) if columns else None
+    root = find_dataset(root)
     tables = [*read_fragments(sorted((root / LEDGER_FOLDER).glob("part-*.parquet")), names)]
     return (
         pa.concat_tables(tables, promote_options="default")  # a later version may measure more
@@ -189,9 +193,9 @@ def read_ledger(root: Path, columns: Sequence[str] | None = None) -> pa.Table:
     )
 
 
-def read_fragments(paths: Sequence[Path], columns: list[str] | None) -> Iterator[pa.Table]:
+def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Iterator[pa.Table]:
     """The fragments at ``paths`` with those of ``columns`` that they have. Raises errors like :func:`read_ledger`."""
-    for fragment, source in parquet_sources(paths):
+    for fragment, source in parquet_sources([*map(location, paths)]):
         try:
             # Takes half the time of pq.read_table, which matters with thousands of fragments. Threads only cost.
             with pq.ParquetFile(source, pre_buffer=False) as file:

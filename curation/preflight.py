@@ -55,7 +55,7 @@ from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 
 SAMPLE_MIB = 4
@@ -130,13 +130,14 @@ class CurationPlan:
 
 
 def prepare(
-    config: CurationConfig, manifest_path: Path, out: Path, limit: int | None = None, all_statistics: bool = False
+    config: CurationConfig, manifest_path: AnyPath, out: AnyPath, limit: int | None = None, all_statistics: bool = False
 ) -> CurationPlan:
     """Check manifest, models and output, and compare them with what ``out`` already holds. Downloads nothing.
 
     Raises :class:`UserError` that names the problem and the remedy: an unusable manifest, a wrong model file, a model that
     the user must supply, or an output folder that cannot be written to or belongs to another run.
     """
+    manifest_path, out = location(manifest_path), location(out)
     return _prepare(config, manifest_path, out, limit, all_statistics)
 
 

@@ -8,20 +8,23 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, CLIP_ID, decode_field
+from faceloom.storage.location import AnyPath, location
 
 _LEDGER_COLUMNS = ["clip_id", "source_key", "outcome", "rule", "value", "threshold", "stage", "error", "message"]
 
 
-def kept_samples(dataset: Path, clip: str | None) -> Iterator[dict[str, Any]]:
+def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]:
     """The decoded fields of the kept clips that ``clip`` names, or of all kept clips.
 
     They include flow and face tokens that were added later. Yields at least one, or raises :class:`UserError`.
     """
+    dataset = find_dataset(dataset)
     try:
         base = DatasetRecord.load(dataset)
         added = [
@@ -42,8 +45,9 @@ def kept_samples(dataset: Path, clip: str | None) -> Iterator[dict[str, Any]]:
         raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None
 
 
-def kept_sample(dataset: Path, clip: str) -> dict[str, Any]:
+def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
     """The one kept clip that ``clip`` names. Raises :class:`UserError` if there is none, or more than one."""
+    dataset = find_dataset(dataset)
     sample, *others = kept_samples(dataset, clip)
     if others:
         ids = ", ".join(each["meta.json"]["clip_id"] for each in [sample, *others])
@@ -51,11 +55,12 @@ def kept_sample(dataset: Path, clip: str) -> dict[str, Any]:
     return sample
 
 
-def kept_clips(dataset: Path, clip: str | None) -> Iterator[tuple[int, str]]:
+def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     """Part and id of the clips that :func:`kept_samples` reads.
 
     They come from the ledger, which also knows why a clip has no sample.
     """
+    dataset = location(dataset)
     DatasetRecord.load(dataset)
     named = None if clip is None else (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
     refused: list[str] = []

@@ -16,7 +16,9 @@ from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import AnyPath
 
 _COUNTED = ["of_clip", "outcome", "rule", "error"]
 
@@ -91,8 +93,9 @@ class Status:
         return lines
 
 
-def status_of(dataset: Path) -> Status:
+def status_of(dataset: AnyPath) -> Status:
     """Read the status of ``dataset``. Raises :class:`UserError` if it is not a dataset, or if its ledger cannot be read."""
+    dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset).in_work(dataset)
     leases = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(found for path in leases if (found := sighting(path)) is not None)

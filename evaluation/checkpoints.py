@@ -2,23 +2,24 @@
 
 import pickle
 from collections.abc import Callable
-from pathlib import Path
 from typing import TypeVar
 
 import torch
 from torch import Tensor, nn
 
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 ModuleT = TypeVar("ModuleT", bound=nn.Module)
 
 
-def load_into(module: ModuleT, file: Path, skip: Callable[[str], bool] = lambda _name: False) -> ModuleT:
+def load_into(module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lambda _name: False) -> ModuleT:
     """``module`` with the tensors of ``file``, except those whose names ``skip`` selects.
 
     No code in the file is run. Raises :class:`UserError` if it is not a checkpoint, or if its tensors do not match the
     module.
     """
+    file = location(file)
     try:
         tensors: dict[str, Tensor] = torch.load(file, map_location="cpu", weights_only=True)
         module.load_state_dict({name: tensor for name, tensor in tensors.items() if not skip(name)})

@@ -6,7 +6,6 @@ says how many of the result's frames it covers.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
 
 import cv2
 import numpy as np
@@ -20,6 +19,7 @@ from faceloom.evaluation.motion import best_offset, expression_distance, lip_gap
 from faceloom.evaluation.pixels import absolute_error, psnr_db, squared_error, structural_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.shards.schema import FPS
+from faceloom.storage.location import AnyPath, location
 
 _IN_WORDS = {"driver": "driving video", "truth": "ground truth"}
 _NO_FACE = "no frame shows a face in both the result and the {other}"
@@ -39,7 +39,7 @@ class Compared:
 
 
 def compare_with_truth(
-    results: Mapping[str, NDArray[np.uint8]], truth: Path, faces: FaceTracker, fps: float = FPS
+    results: Mapping[str, NDArray[np.uint8]], truth: AnyPath, faces: FaceTracker, fps: float = FPS
 ) -> dict[str, dict[str, Measure]]:
     """Every metric ``truth_*`` of :mod:`faceloom.evaluation.metrics` for each of ``results`` against the video ``truth``.
 
@@ -47,7 +47,7 @@ def compare_with_truth(
     without a search for an offset. Raises :class:`faceloom.curation.footage.video.VideoError` for a file that cannot be read.
     """
     made = {name: of_frames(frames, fps, name) for name, frames in results.items()}
-    true = of_file(truth, fps, max(map(len, made.values())))
+    true = of_file(location(truth), fps, max(map(len, made.values())))
     true_face = faces.track(true)
     return {
         name: against_truth(footage, faces.track(footage), true, true_face).measures for name, footage in made.items()

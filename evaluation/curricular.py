@@ -4,8 +4,6 @@ Huang et al., *CurricularFace: Adaptive Curriculum Learning Loss for Deep Face R
 names as in Tencent's TFace, which published the checkpoint, so the file loads unchanged.
 """
 
-from pathlib import Path
-
 import numpy as np
 import torch
 from numpy.typing import NDArray
@@ -14,6 +12,7 @@ from torch import Tensor, nn
 from faceloom.evaluation.checkpoints import load_into
 from faceloom.evaluation.footage import Frame
 from faceloom.host.device import repeatable_inference
+from faceloom.storage.location import AnyPath, location
 
 _STAGES = ((64, 64, 3), (64, 128, 13), (128, 256, 30), (256, 512, 3))  # channels in and out, blocks
 
@@ -68,9 +67,9 @@ class Ir101(nn.Module):
 class CurricularFace:
     """The network with the weights of ``file``. Raises :class:`UserError` if they are not its weights."""
 
-    def __init__(self, file: Path, device: torch.device) -> None:
+    def __init__(self, file: AnyPath, device: torch.device) -> None:
         self._device = device
-        self._model = load_into(Ir101(), file).to(device).eval()
+        self._model = load_into(Ir101(), location(file)).to(device).eval()
 
     def embed_aligned(self, aligned: Frame) -> NDArray[np.float32]:
         """The embedding ``[512]``, of length 1, of an aligned face uint8 RGB ``[112, 112, 3]``."""

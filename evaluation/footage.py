@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,6 +11,7 @@ from faceloom.curation.footage.given_files import read_image
 from faceloom.curation.footage.video import FrameReader, OversizedVideoError, Probe, probe, sample_indices
 from faceloom.errors import UserError
 from faceloom.shards.schema import FPS
+from faceloom.storage.location import AnyPath, location
 
 Frame = NDArray[np.uint8]
 
@@ -40,13 +40,14 @@ def of_frames(frames: NDArray[np.uint8], fps: float, name: str = "frames") -> Fo
     return Footage(name, fps, width, height, len(frames), lambda: iter(frames))
 
 
-def of_file(path: Path, fps: float | None = None, at_most: int | None = None) -> Footage:
+def of_file(path: AnyPath, fps: float | None = None, at_most: int | None = None) -> Footage:
     """The frames of ``path`` resampled to ``fps`` frames per second: for each instant, the nearest by presentation time.
 
     Without ``fps``, the file's own rate is used. ``at_most`` limits the number of frames. Raises
     :class:`faceloom.curation.footage.video.VideoError` if the file cannot be read. Damage later in the file is found only
     when its frames are read.
     """
+    path = location(path)
     probed = probe(str(path))
     rate = fps or probed.fps or FPS
     if probed.duration_s * rate > MAX_FRAMES:
@@ -55,8 +56,9 @@ def of_file(path: Path, fps: float | None = None, at_most: int | None = None) ->
     return Footage(str(path), rate, probed.width, probed.height, len(shown), lambda: _frames(probed, shown))
 
 
-def every_frame(path: Path) -> Footage:
+def every_frame(path: AnyPath) -> Footage:
     """All stored frames of ``path``, regardless of their presentation times. Raises as :func:`of_file`."""
+    path = location(path)
     probed = probe(str(path))
     shown = np.arange(len(probed.pts_s))
     return Footage(
@@ -64,8 +66,9 @@ def every_frame(path: Path) -> Footage:
     )
 
 
-def reference_image(path: Path) -> Frame:
+def reference_image(path: AnyPath) -> Frame:
     """A portrait, uint8 RGB ``[H, W, 3]``. Raises :class:`UserError` if it cannot be read."""
+    path = location(path)
     try:
         return np.asarray(read_image(path), np.uint8)
     except UserError as error:

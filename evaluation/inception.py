@@ -4,7 +4,6 @@ Szegedy et al., *Rethinking the Inception Architecture for Computer Vision* (201
 """
 
 from collections.abc import Sequence
-from pathlib import Path
 
 import numpy as np
 import torch
@@ -16,6 +15,7 @@ from torchvision.models import inception_v3
 from faceloom.evaluation.checkpoints import load_into
 from faceloom.evaluation.footage import Frame
 from faceloom.host.device import repeatable_inference
+from faceloom.storage.location import AnyPath, location
 
 _SIDE_PX = 299
 _MEAN, _STD = torch.tensor([0.485, 0.456, 0.406]), torch.tensor([0.229, 0.224, 0.225])
@@ -25,11 +25,11 @@ _BATCH = 16
 class Inception:
     """The network with the weights of ``file``. Raises :class:`UserError` if they are not its weights."""
 
-    def __init__(self, file: Path, device: torch.device) -> None:
+    def __init__(self, file: AnyPath, device: torch.device) -> None:
         self._device = device
         # torchvision sets transform_input for its own weights: the network then undoes ImageNet's normalisation itself.
         model = inception_v3(weights=None, transform_input=True, init_weights=False)
-        model = load_into(model, file)
+        model = load_into(model, location(file))
         model.fc = nn.Identity()
         self._model = model.to(device).eval()
 

@@ -17,18 +17,21 @@ from faceloom.evaluation.legacy_faces import LegacyFace, legacy_face
 from faceloom.evaluation.measure import Measure, absent
 from faceloom.evaluation.networks import Networks
 from faceloom.evaluation.scrfd import Scrfd
+from faceloom.storage.location import AnyPath, location
 
 if TYPE_CHECKING:
     from faceloom.evaluation.openpose import OpenPose
 
 
 def legacy_measures(
-    result: Path, reference: Frame | None, driving: Path | None, networks: Networks
+    result: AnyPath, reference: Frame | None, driving: AnyPath | None, networks: Networks
 ) -> dict[str, Measure]:
     """Those metrics of the mode ``legacy`` for which all ``networks`` are present.
 
     Raises :class:`faceloom.curation.footage.video.VideoError` for a video that cannot be read.
     """
+    result = location(result)
+    driving = None if driving is None else location(driving)
     measures: dict[str, Measure] = {}
     if networks.scrfd is not None:
         measures |= _similarities(result, reference, networks.scrfd, networks)

@@ -4,8 +4,6 @@ Cao et al., *OpenPose: Realtime Multi-Person 2D Pose Estimation* (2019). The net
 ``pytorch-openpose``, as used in ``eval/pose_score.py``. Limbs and persons are left out, because the score does not use them.
 """
 
-from pathlib import Path
-
 import cv2
 import numpy as np
 import torch
@@ -17,6 +15,7 @@ from torch.nn import functional
 from faceloom.evaluation.checkpoints import load_into
 from faceloom.evaluation.footage import Frame
 from faceloom.host.device import repeatable_inference
+from faceloom.storage.location import AnyPath, location
 
 _PARTS = 18
 _HEIGHT_PX = 368 * 0.5
@@ -82,9 +81,9 @@ class OpenPoseBody(nn.Module):
 class OpenPose:
     """The network with the weights of ``file``. Raises :class:`UserError` if they are not its weights."""
 
-    def __init__(self, file: Path, device: torch.device) -> None:
+    def __init__(self, file: AnyPath, device: torch.device) -> None:
         self._device = device
-        self._model = load_into(OpenPoseBody(), file).to(device).eval()
+        self._model = load_into(OpenPoseBody(), location(file)).to(device).eval()
 
     def candidates(self, frame: Frame) -> NDArray[np.float64]:
         """All peaks ``[P, 2]`` in px of ``frame`` (uint8 RGB ``[H, W, 3]``), ordered by body part, then by row."""

@@ -3,7 +3,6 @@
 import io
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -21,6 +20,7 @@ from faceloom.evaluation.page import PAGE_FILE, TITLE
 from faceloom.evaluation.run import Evaluation
 from faceloom.page.html import is_page
 from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -41,8 +41,9 @@ _METRICS = pa.schema(
 )
 
 
-def check_folder(folder: Path) -> None:
+def check_folder(folder: AnyPath) -> None:
     """Create ``folder``. Raises :class:`UserError` if that fails, or if it has a foreign file that would be overwritten."""
+    folder = location(folder)
     try:
         make_folder(folder.absolute())
     except OSError as error:
@@ -109,8 +110,9 @@ def summary(evaluation: Evaluation, config: EvaluateConfig) -> dict[str, Any]:
     }
 
 
-def write_tables(evaluation: Evaluation, config: EvaluateConfig, folder: Path) -> dict[str, Any]:
+def write_tables(evaluation: Evaluation, config: EvaluateConfig, folder: AnyPath) -> dict[str, Any]:
     """Write both tables and the summary to ``folder``, which must exist. Returns the summary."""
+    folder = location(folder)
     told = summary(evaluation, config)
     for name, table in ((METRICS_FILE, metrics_table(evaluation)), (CURVES_FILE, curves_table(evaluation))):
         buffer = io.BytesIO()

@@ -4,7 +4,6 @@ import base64
 import math
 from collections.abc import Callable, Mapping, Sequence
 from importlib.resources import files
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -19,6 +18,7 @@ from faceloom.host.machine import cores
 from faceloom.page.html import assemble
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage.location import AnyPath, location
 
 PAGE_FILE, TITLE = "evaluation.html", "Faceloom evaluation"
 
@@ -45,7 +45,7 @@ def write_page(
     evaluation: Evaluation,
     summary: Mapping[str, Any],
     config: EvaluateConfig,
-    out: Path,
+    out: AnyPath,
     say: Callable[[str], None] = lambda _line: None,
 ) -> None:
     """Write the page to ``out``, whose folder must exist. Videos are decoded in separate processes."""
@@ -62,7 +62,7 @@ def write_page(
         "rows": [_row(report) for report in evaluation.reports if not report.failure],
         "shown": shown,
     }
-    write_atomic(out, assemble(TITLE, files("faceloom.evaluation") / "assets", _SCRIPTS, contents))
+    write_atomic(location(out), assemble(TITLE, files("faceloom.evaluation") / "assets", _SCRIPTS, contents))
 
 
 def _worst_first(reports: Sequence[VideoReport]) -> list[int]:

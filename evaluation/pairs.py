@@ -7,6 +7,7 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.inputs import tables
 from faceloom.inputs.cell_values import local_file
+from faceloom.storage.location import AnyPath, location
 
 VIDEOS = (".mp4", ".mov", ".mkv", ".webm", ".avi", ".m4v")
 IMAGES = (".png", ".jpg", ".jpeg", ".webp", ".bmp", ".heic", ".heif", ".avif", ".tif", ".tiff", ".gif")
@@ -30,12 +31,14 @@ class Pair:
     truth: Path | None
 
 
-def from_folders(results: Path, references: Path, driving: Path, truth: Path | None) -> list[Pair]:
+def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth: AnyPath | None) -> list[Pair]:
     """One pair for each video in ``results``. The other files have its name, except for the suffix, and may be missing.
 
     Raises :class:`UserError` if a folder cannot be listed or has two files of the same name, if ``results`` has no video, or
     if no video has any matching file.
     """
+    results, references, driving = location(results), location(references), location(driving)
+    truth = None if truth is None else location(truth)
     made = _by_stem(results, "--results", VIDEOS)
     if not made:
         raise UserError(f"--results: {results} contains no video ({', '.join(VIDEOS)})")
@@ -49,12 +52,13 @@ def from_folders(results: Path, references: Path, driving: Path, truth: Path | N
     return [Pair(name, path, people.get(name), drivers.get(name), truths.get(name)) for name, path in made.items()]
 
 
-def from_table(table: Path, say: Callable[[str], None] = lambda _note: None) -> list[Pair]:
+def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) -> list[Pair]:
     """The rows of a table with the columns name, result, reference, driving and, optionally, truth.
 
     Paths are relative to the table's folder. An empty cell means that there is no such file. ``say`` receives a note about
     columns that are not used. Raises :class:`UserError`, which names the bad row.
     """
+    table = location(table)
     opened = tables.Table(table, _KNOWN, tuple(_KNOWN)[:4], "--pairs", held=True)
     if opened.others:
         say(f"{table}: not used: {', '.join(opened.others)}")

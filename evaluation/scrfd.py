@@ -5,13 +5,13 @@ network follow ``model_zoo/scrfd.py`` of the package ``insightface`` (MIT), whic
 """
 
 from collections.abc import Sequence
-from pathlib import Path
 
 import cv2
 import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.evaluation.footage import Frame
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights.onnx import read_network
 
 _SIDE_PX = 320  # `det_size` of the scripts
@@ -26,8 +26,8 @@ Floats = NDArray[np.float32]
 class Scrfd:
     """The network in the ONNX ``file``, on the CPU. Raises :class:`UserError` if OpenCV cannot read it."""
 
-    def __init__(self, file: Path) -> None:
-        self._net = read_network(file, "faceloom evaluate")
+    def __init__(self, file: AnyPath) -> None:
+        self._net = read_network(location(file), "faceloom evaluate")
 
     def largest(self, frame: Frame) -> Floats | None:
         """Five key points ``[5, 2]`` in px of the largest face of ``frame`` (uint8 RGB ``[H, W, 3]``), or None."""

@@ -1,7 +1,6 @@
 """Tracks the main face of a video with MediaPipe."""
 
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -14,6 +13,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_ge
 from faceloom.landmarks.landmarker import Box, Landmarker, landmark_box
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.storage.location import AnyPath, location
 
 
 @dataclass(frozen=True, eq=False)
@@ -53,7 +53,8 @@ class FaceTrack:
 class FaceTracker:
     """MediaPipe's landmarker for one process, loaded from its bundle ``face_landmarker``. Use it in a ``with`` statement."""
 
-    def __init__(self, task_file: Path) -> None:
+    def __init__(self, task_file: AnyPath) -> None:
+        task_file = location(task_file)
         self._landmarker = Landmarker(task_file)
         self._canonical = read_geometry(task_file)
 

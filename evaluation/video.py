@@ -3,7 +3,6 @@
 import os
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import cv2
 import numpy as np
@@ -28,6 +27,7 @@ from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, summary
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.block_means import block_means, in_blocks
+from faceloom.storage.location import AnyPath, location
 
 _BATCH = 16
 
@@ -148,13 +148,13 @@ def _at(footage: Footage, numbers: NDArray[np.int64]) -> Iterator[tuple[int, Fra
 _measurer: Measurer | None = None
 
 
-def start(task_file: Path, available: Collection[str], modes: Collection[Mode], config: EvaluateConfig) -> None:
+def start(task_file: AnyPath, available: Collection[str], modes: Collection[Mode], config: EvaluateConfig) -> None:
     """Prepare this process for measuring videos."""
     global _measurer  # a worker process has no other place to keep its networks between videos
     # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     cv2.setNumThreads(1)
-    _measurer = Measurer(FaceTracker(task_file), load_networks(available, config.device), modes, config)
+    _measurer = Measurer(FaceTracker(location(task_file)), load_networks(available, config.device), modes, config)
 
 
 def measure(pair: Pair) -> VideoReport | GpuError:

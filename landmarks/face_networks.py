@@ -14,6 +14,7 @@ import numpy as np
 from faceloom.landmarks._wide_slopes import with_wide_slopes
 from faceloom.landmarks.litert import Detector, load, warp
 from faceloom.landmarks.record import POINTS
+from faceloom.storage.location import AnyPath, location
 
 MIN_CONFIDENCE = 0.5
 """Least score of a face, for the detector and for the mesh."""
@@ -53,14 +54,15 @@ class FaceDetector:
         self._detector = network
 
     @classmethod
-    def short_range(cls, task_file: Path) -> "FaceDetector":
+    def short_range(cls, task_file: AnyPath) -> "FaceDetector":
         """The one in MediaPipe's bundle. It finds faces from about 0.2 of the picture's height."""
+        task_file = location(task_file)
         return cls(Detector(_read(task_file, "face_detector"), side=128, grids=[(16, 2), (8, 6)], lowest=-1))
 
     @classmethod
-    def full_range(cls, file: Path) -> "FaceDetector":
+    def full_range(cls, file: AnyPath) -> "FaceDetector":
         """The one for small faces. In a square picture, it finds them from about 0.1 of its side."""
-        return cls(Detector(file.read_bytes(), side=FULL_RANGE_PX, grids=[(48, 1)], lowest=-1))
+        return cls(Detector(location(file).read_bytes(), side=FULL_RANGE_PX, grids=[(48, 1)], lowest=-1))
 
     def detect(self, picture: np.ndarray, max_overlap: float, min_score: float = MIN_CONFIDENCE) -> list[Detection]:
         """The faces in ``picture`` (uint8 RGB ``[H, W, 3]``), best first.
@@ -77,7 +79,8 @@ class FaceDetector:
 class FaceMesh:
     """The networks for landmarks and blendshapes."""
 
-    def __init__(self, task_file: Path) -> None:
+    def __init__(self, task_file: AnyPath) -> None:
+        task_file = location(task_file)
         self._mesh = load(with_wide_slopes(_read(task_file, "face_landmarks_detector")))
         self._blendshapes = load(_read(task_file, "face_blendshapes"))
 

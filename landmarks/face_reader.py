@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +14,7 @@ from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker, landmark_box, landmarker_file
 from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord, from_region, interpolate_missing
+from faceloom.storage.location import AnyPath
 
 _FACE_PX = 200
 """Height of a face in the picture that the network for landmarks sees. Of a face twice as high, it would skip pixels."""
@@ -27,7 +27,7 @@ class FaceReader:
     :class:`faceloom.errors.UserError` if a model is missing and cannot be fetched.
     """
 
-    def __init__(self, backend: BackendName, wanted_by: str, folders: Sequence[Path] = ()) -> None:
+    def __init__(self, backend: BackendName, wanted_by: str, folders: Sequence[AnyPath] = ()) -> None:
         task_file = landmarker_file(wanted_by)
         self._canonical = read_geometry(task_file)
         self._encoder = None

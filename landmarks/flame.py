@@ -20,6 +20,7 @@ from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.geometry import MESH_POINTS
 from faceloom.landmarks.smirk_motion import SHAPE
 from faceloom.landmarks.topology import EYES
+from faceloom.storage.location import AnyPath, location
 
 VERTICES = 5023
 TRIANGLES = 9976
@@ -113,7 +114,7 @@ def rotation_matrices(axis_angle: Floats) -> NDArray[np.float64]:
     return np.asarray(np.eye(3) + first * cross + second * (cross @ cross))
 
 
-def read_flame(model: Path, embedding: Path, left_eyelid: Path, right_eyelid: Path) -> FlameModel:
+def read_flame(model: AnyPath, embedding: AnyPath, left_eyelid: AnyPath, right_eyelid: AnyPath) -> FlameModel:
     """Read FLAME 2020 and SMIRK's additions to it.
 
     ``model`` is ``generic_model.pkl`` as released, or an npz with its keys. ``embedding`` is SMIRK's
@@ -121,6 +122,8 @@ def read_flame(model: Path, embedding: Path, left_eyelid: Path, right_eyelid: Pa
     SMIRK's ``l_eyelid.npy`` and ``r_eyelid.npy``, [5023, 3]. Raises :class:`UserError` that names the file and the key
     that is missing or has wrong content, or the object in a pickle that a head model does not need.
     """
+    model, embedding, left_eyelid = location(model), location(embedding), location(left_eyelid)
+    right_eyelid = location(right_eyelid)
     read_model = _read_npz if zipfile.is_zipfile(model) else _read_pickle
     arrays = _checked(model, read_model(model, _MODEL_SHAPES), _MODEL_SHAPES)
     places = _checked(embedding, _read_npz(embedding, _EMBEDDING_SHAPES), _EMBEDDING_SHAPES)

@@ -12,13 +12,13 @@ import struct
 import zipfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats, nearest_rotation
+from faceloom.storage.location import AnyPath, location
 
 MESH_POINTS = 468  # the face mesh; points 468..477 are the irises, which the canonical face does not have
 _HALF_HEIGHT = np.tan(np.radians(63 / 2))  # of the near plane, at distance 1
@@ -113,11 +113,12 @@ def reproject(metric: Floats, pose: Floats, width: int, height: int) -> NDArray[
     return np.asarray(px, dtype=np.float32)
 
 
-def read_geometry(task_file: Path) -> CanonicalFace:
+def read_geometry(task_file: AnyPath) -> CanonicalFace:
     """Read the canonical face in MediaPipe's ``face_landmarker.task``.
 
     Raises ``ValueError`` that names the file if it is not such a bundle.
     """
+    task_file = location(task_file)
     try:
         with zipfile.ZipFile(task_file) as bundle:
             metadata = bundle.read(_METADATA)

@@ -3,12 +3,11 @@
 They see and return what MediaPipe's ``HandLandmarker`` gives and gets from them in IMAGE mode, without its graph.
 """
 
-from pathlib import Path
-
 import cv2
 import numpy as np
 
 from faceloom.landmarks.litert import Detector, load, warp
+from faceloom.storage.location import AnyPath, location
 
 _MAX_OVERLAP = 0.3
 _LANDMARKS_PX = 224
@@ -19,7 +18,8 @@ _WRIST, _MIDDLE_KNUCKLE = 2, 4  # among the detector's points, after the two cor
 class HandFinder:
     """Finds hands in a part of a picture."""
 
-    def __init__(self, palm_file: Path, landmark_file: Path) -> None:
+    def __init__(self, palm_file: AnyPath, landmark_file: AnyPath) -> None:
+        palm_file, landmark_file = location(palm_file), location(landmark_file)
         self._palms = Detector(palm_file.read_bytes(), side=192, grids=[(24, 2), (12, 6)], lowest=0)
         self._landmarks = load(landmark_file.read_bytes())
 

@@ -10,6 +10,7 @@ import numpy as np
 from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.mediapipe_graph import FaceGraph
 from faceloom.landmarks.record import from_region
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights.node_models import bring_to_node
 
 Region = tuple[int, int, int, int]  # x, y, w, h in px of the frame
@@ -128,7 +129,8 @@ class Landmarker:
     ``runtime`` is what runs the networks for :meth:`faces`. ``detector``, which only proposes places, always runs on LiteRT.
     """
 
-    def __init__(self, task_file: Path, runtime: Runtime = "litert") -> None:
+    def __init__(self, task_file: AnyPath, runtime: Runtime = "litert") -> None:
+        task_file = location(task_file)
         self.detector = FaceDetector.short_range(task_file)
         self._mesh = FaceGraph(task_file, _MOST) if runtime == "mediapipe" else FaceMesh(task_file)
 

@@ -1,12 +1,12 @@
 """Landmarks from Google's own ``mediapipe`` package, for those who must match it exactly. The package is an extra."""
 
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.landmarks.native_log import held_back
+from faceloom.storage.location import AnyPath, location
 
 _SETTING = "landmarks.runtime=mediapipe"
 
@@ -28,11 +28,11 @@ class FaceGraph:
     Raises :class:`UserError` if the package or a library that it needs is missing.
     """
 
-    def __init__(self, task_file: Path, most: int) -> None:
+    def __init__(self, task_file: AnyPath, most: int) -> None:
         self._mp = import_mediapipe()
         tasks = self._mp.tasks
         options = tasks.vision.FaceLandmarkerOptions(
-            base_options=tasks.BaseOptions(model_asset_buffer=task_file.read_bytes()),
+            base_options=tasks.BaseOptions(model_asset_buffer=location(task_file).read_bytes()),
             output_face_blendshapes=True,
             num_faces=most,
         )

@@ -22,6 +22,7 @@ from faceloom.landmarks.record import POINTS, LandmarkRecord
 from faceloom.landmarks.smirk_crop import SIDE
 from faceloom.landmarks.smirk_motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE, SmirkMotion
 from faceloom.landmarks.topology import EYES
+from faceloom.storage.location import AnyPath
 from faceloom.weights import models
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ class Smirk:
     fingerprint: str  # of :func:`smirk_fingerprint`
 
 
-def load_smirk(wanted_by: str, device: str = "cpu", folders: Sequence[Path] = ()) -> Smirk:
+def load_smirk(wanted_by: str, device: str = "cpu", folders: Sequence[AnyPath] = ()) -> Smirk:
     """Load encoder and backend from the user's files; ``wanted_by`` is the config key that needs them.
 
     ``folders`` are further places of these files (:func:`faceloom.weights.models.user_paths`).
@@ -165,7 +166,7 @@ def carry_robustly(point: Floats, source: Floats, target_px: Floats) -> NDArray[
     return np.full(2, np.nan) if affine is None else np.asarray(affine @ [*point, 1])
 
 
-def _user_paths(names: Sequence[str], wanted_by: str, folders: Sequence[Path] = ()) -> dict[str, Path]:
+def _user_paths(names: Sequence[str], wanted_by: str, folders: Sequence[AnyPath] = ()) -> dict[str, Path]:
     """Like ``models.user_paths``, but the error also says which download has all of them, and how to do without."""
     try:
         return models.user_paths(names, wanted_by, folders)

@@ -18,6 +18,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.smirk_crop import cut, face_crop
 from faceloom.landmarks.smirk_motion import EYELIDS, JAW, PARAMETERS, SHAPE, SmirkMotion
+from faceloom.storage.location import AnyPath, location
 
 _POSE_AND_CAMERA = 6
 _PREFIX = "smirk_encoder."  # the checkpoint also contains SMIRK's generator
@@ -28,10 +29,10 @@ _JAW_LIMIT = 0.2  # radians that the jaw may turn sideways
 class SmirkEncoder:
     """The encoder with the weights of ``checkpoint``, on ``device``."""
 
-    def __init__(self, checkpoint: Path, device: str | torch.device = "cpu") -> None:
+    def __init__(self, checkpoint: AnyPath, device: str | torch.device = "cpu") -> None:
         self._device = torch.device(device)
         self._network = _Network()
-        _load(self._network, checkpoint)
+        _load(self._network, location(checkpoint))
         self._network.to(self._device).eval()
 
     @torch.inference_mode()

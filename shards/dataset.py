@@ -12,6 +12,7 @@ from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards._format.replacing import UnfinishedReplacement, put_in_place
 from faceloom.shards._format.storage import read_bytes
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import AnyPath, location
 
 RECORD_NAME = "dataset.json"
 NEXT_RECORD_NAME = "dataset.next.json"
@@ -27,18 +28,21 @@ def part_name(part: int) -> str:
     return f"part-{part:05d}"
 
 
-def tar_path(root: Path, part: int, layer: str = BASE_LAYER) -> Path:
+def tar_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
     """The tar that holds one layer of the kept clips of manifest block ``part``."""
+    root = location(root)
     return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.tar"
 
 
-def index_path(root: Path, part: int, layer: str = BASE_LAYER) -> Path:
+def index_path(root: AnyPath, part: int, layer: str = BASE_LAYER) -> Path:
     """The index of :func:`tar_path`."""
+    root = location(root)
     return root / SHARD_FOLDER / f"{part_name(part)}.{layer}.parquet"
 
 
-def ledger_path(root: Path, part: int) -> Path:
+def ledger_path(root: AnyPath, part: int) -> Path:
     """The ledger fragment of manifest block ``part``. It is written last, so its presence commits the block."""
+    root = location(root)
     return root / LEDGER_FOLDER / f"{part_name(part)}.parquet"
 
 
@@ -123,15 +127,16 @@ class DatasetRecord(SealedRecord):
         """Whether ``faceloom shards repack`` made the dataset. If so, its parts are not blocks of a manifest."""
         return "repacked_from" in self.config
 
-    def save(self, root: Path, name: str = RECORD_NAME) -> None:
+    def save(self, root: AnyPath, name: str = RECORD_NAME) -> None:
         """Write ``root/dataset.json`` atomically."""
-        self.write(root / name)
+        self.write(location(root) / name)
 
-    def in_work(self, root: Path) -> "DatasetRecord":
+    def in_work(self, root: AnyPath) -> "DatasetRecord":
         """The record of the run that adds clips to this dataset, which is at ``root``; without such a run, this record.
 
         Raises :class:`UserError` like :meth:`load`.
         """
+        root = location(root)
         if not self.complete or not (root / NEXT_RECORD_NAME).exists():
             return self
         latest = self.load(root, NEXT_RECORD_NAME)
@@ -139,19 +144,21 @@ class DatasetRecord(SealedRecord):
         return self if latest.manifest == self.manifest else latest
 
     @classmethod
-    def load_complete(cls, root: Path) -> "DatasetRecord":
+    def load_complete(cls, root: AnyPath) -> "DatasetRecord":
         """Like :meth:`load`. Also raises :class:`UserError` if the dataset is not complete."""
+        root = location(root)
         record = cls.load(root)
         if not record.complete:
             raise UserError(f"{root} is not complete; run the same `build` or `curate` command again to finish it")
         return record
 
     @classmethod
-    def load(cls, root: Path, name: str = RECORD_NAME) -> "DatasetRecord":
+    def load(cls, root: AnyPath, name: str = RECORD_NAME) -> "DatasetRecord":
         """Read ``root/dataset.json``. If files of the dataset were being replaced when that was interrupted, finish it.
 
         Raises :class:`UserError` if it is missing, has another schema version, or was changed after it was written.
         """
+        root = location(root)
         path = root / name
         try:
             data = read_bytes(path)

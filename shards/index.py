@@ -3,7 +3,6 @@
 import hashlib
 from dataclasses import asdict, dataclass
 from functools import cached_property
-from pathlib import Path
 
 import google_crc32c
 import pyarrow as pa
@@ -12,6 +11,7 @@ import pyarrow.parquet as pq
 from faceloom.shards._format.storage import parquet_source, read_bytes, read_range, write_atomic
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import AnyPath, location
 
 INDEX_SCHEMA = pa.schema(
     [
@@ -80,8 +80,9 @@ class LayerIndex:
         return self._by_name[key, field]
 
 
-def write_index(path: Path, index: LayerIndex) -> None:
+def write_index(path: AnyPath, index: LayerIndex) -> None:
     """Write ``index`` as Parquet, atomically. It is not compressed, so its bytes do not depend on a codec's version."""
+    path = location(path)
     table = pa.Table.from_pylist([asdict(entry) for entry in index.entries], schema=INDEX_SCHEMA)
     header = {
         "layer": index.layer,
@@ -94,8 +95,9 @@ def write_index(path: Path, index: LayerIndex) -> None:
     write_atomic(path, lambda stream: pq.write_table(table, stream, compression="none", write_page_checksum=True))
 
 
-def read_index(path: Path) -> LayerIndex:
+def read_index(path: AnyPath) -> LayerIndex:
     """Read what :func:`write_index` wrote. Raises :class:`DamageError` that names the file if that is not possible."""
+    path = location(path)
     try:
         with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
             table = file.read()
@@ -121,11 +123,12 @@ def read_index(path: Path) -> LayerIndex:
         raise DamageError(f"{path}: unreadable index ({type(error).__name__}: {_first_line(error)})") from error
 
 
-def read_layer_file(root: Path, part: int, layer: str = BASE_LAYER) -> LayerFile:
+def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerFile:
     """The row of ``dataset.json`` for a tar on disk. It is made from the tar's index; the tar is not read.
 
     Raises :class:`DamageError` if the index is missing or unreadable.
     """
+    root = location(root)
     path = index_path(root, part, layer)
     index = read_index(path)
     return LayerFile(
@@ -139,11 +142,12 @@ def read_layer_file(root: Path, part: int, layer: str = BASE_LAYER) -> LayerFile
     )
 
 
-def read_field(tar: Path, entry: Entry) -> bytes:
+def read_field(tar: AnyPath, entry: Entry) -> bytes:
     """The bytes of one field, from a single positioned read, checked against their crc32c.
 
     Raises :class:`DamageError` that names tar and member if the bytes are cut short or altered.
     """
+    tar = location(tar)
     try:
         data = read_range(tar, entry.offset, entry.nbytes)
     except FileNotFoundError:

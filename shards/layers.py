@@ -11,26 +11,31 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import make_folder, read_bytes
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, part_name
 from faceloom.shards.schema import _TOKENS_FROM, ADDED_LAYERS, BASE_LAYER
+from faceloom.storage.location import AnyPath, location
 
 LAYERS_FOLDER = "layers"
 
 
-def layer_record_path(root: Path, layer: str) -> Path:
+def layer_record_path(root: AnyPath, layer: str) -> Path:
     """The record of ``layer``."""
+    root = location(root)
     return root / LAYERS_FOLDER / f"{layer}.json"
 
 
-def layer_ledger_path(root: Path, layer: str, part: int) -> Path:
+def layer_ledger_path(root: AnyPath, layer: str, part: int) -> Path:
     """The ledger fragment of one part of ``layer``. It is written last, so its presence commits the part."""
+    root = location(root)
     return root / LAYERS_FOLDER / layer / f"{part_name(part)}.parquet"
 
 
-def layer_names(root: Path) -> list[str]:
+def layer_names(root: AnyPath) -> list[str]:
     """The names of all layers that have a record, complete or not, in alphabetical order."""
+    root = location(root)
     return sorted(path.stem for path in (root / LAYERS_FOLDER).glob("*.json"))
 
 
@@ -89,18 +94,20 @@ class LayerRecord(SealedRecord):
         """Identifies what made the layer, and from which base: the ``run`` in the metadata of its ledger fragments."""
         return fingerprint(layer=self.fingerprint, base=self.base)
 
-    def save(self, root: Path) -> None:
+    def save(self, root: AnyPath) -> None:
         """Write the record atomically."""
+        root = location(root)
         make_folder((root / LAYERS_FOLDER).absolute())
         self.write(layer_record_path(root, self.layer))
 
     @classmethod
-    def load(cls, root: Path, layer: str, base: DatasetRecord, may_lag: bool = False) -> "LayerRecord":
+    def load(cls, root: AnyPath, layer: str, base: DatasetRecord, may_lag: bool = False) -> "LayerRecord":
         """Read the record of ``layer`` of the dataset that ``base`` identifies.
 
         Raises :class:`UserError` if there is none, if it was changed after it was written, or if it belongs to another
         base. With ``may_lag``, it may have been made before clips were added to the base.
         """
+        root = location(root)
         path = layer_record_path(root, layer)
         command = layer_command(root, layer)
         try:
@@ -129,12 +136,13 @@ class LayerRecord(SealedRecord):
         return record
 
 
-def filled_tars(root: Path, layer: str = BASE_LAYER) -> list[Path]:
+def filled_tars(root: AnyPath, layer: str = BASE_LAYER) -> list[Path]:
     """The tars of a layer that hold samples, in order. Where no clip of a block was kept, the tar is empty.
 
     Programs that read whole tars need this: if they divide the tars among workers, one may get nothing but empty ones. Raises
     :class:`UserError` if dataset or layer are missing or not complete, or if they hold no samples at all.
     """
+    root = find_dataset(root)
     base = DatasetRecord.load_complete(root)
     record = base if layer == BASE_LAYER else LayerRecord.load(root, layer, base)
     if not record.complete:

@@ -50,7 +50,7 @@ from faceloom.shards._format.storage import (
 from faceloom.shards._reading.local_copy import borrowed_folder
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.scratch import Scratch
 from faceloom.training.config import CheckpointConfig
 from faceloom.training.run_folder import CHECKPOINT_RECORD
@@ -88,11 +88,12 @@ class Checkpoint:
         return frozenset(name.removeprefix(prefix) for name in stored if name.startswith(prefix))
 
 
-def read_checkpoint(path: Path) -> Checkpoint:
+def read_checkpoint(path: AnyPath) -> Checkpoint:
     """The checkpoint in ``path``. Raises :class:`UserError` if its record or a file is missing or cut short.
 
     A storage that does not answer says nothing about the checkpoint: its ``OSError`` is raised.
     """
+    path = location(path)
     try:
         record = json.loads(read_bytes(path / RECORD))
         checkpoint = Checkpoint(path, record["step"], record["facts"], record["files"])
@@ -111,8 +112,9 @@ def read_checkpoint(path: Path) -> Checkpoint:
     return checkpoint
 
 
-def latest_checkpoint(folder: Path) -> Checkpoint | None:
+def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
     """The newest whole checkpoint in ``folder``. Newer ones that are damaged are named in a warning."""
+    folder = location(folder)
     for path in _steps(folder):
         try:
             return read_checkpoint(path)
@@ -132,8 +134,10 @@ class Checkpoints:
     and the ranks of a machine read a checkpoint from a copy in the cache that ``copies`` returns.
     """
 
-    def __init__(self, folder: Path, config: CheckpointConfig, copies: Callable[[], ShardCache] = shared_cache) -> None:
-        self._folder = folder
+    def __init__(
+        self, folder: AnyPath, config: CheckpointConfig, copies: Callable[[], ShardCache] = shared_cache
+    ) -> None:
+        self._folder = location(folder)
         self._config = config
         self._copies = copies
         self._rank = dist.get_rank()

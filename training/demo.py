@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.shards.repack import repack
+from faceloom.storage.location import AnyPath, location
 
 LEAST_USE = 1.05
 """The model is said to use its landmarks if those of another clip make the held-out loss at least this many times as high."""
@@ -16,19 +17,21 @@ _NOTHING_TO_LEARN = {"identity": 1.01}
 _SAMPLES_PER_SHARD = 4
 
 
-def split(dataset: Path, training: Path, held_out: Path, held_out_keys: Collection[str]) -> None:
+def split(dataset: AnyPath, training: AnyPath, held_out: AnyPath, held_out_keys: Collection[str]) -> None:
     """Copy the clips whose ``source_key`` is in ``held_out_keys`` to ``held_out`` and the others to ``training``.
 
     An existing folder is left as it is. Raises :class:`UserError` as :func:`faceloom.shards.repack.repack` does.
     """
+    dataset, training, held_out = location(dataset), location(training), location(held_out)
     keys = ", ".join(f"'{key}'" for key in sorted(held_out_keys))
     for out, condition in ((training, f"source_key NOT IN ({keys})"), (held_out, f"source_key IN ({keys})")):
         if not out.exists():
             repack(dataset, out, _SAMPLES_PER_SHARD, where=condition)
 
 
-def loss_line(run: Path) -> str:
+def loss_line(run: AnyPath) -> str:
     """How many steps the run in ``run`` took, and how the loss changed in its first stage."""
+    run = location(run)
     told = [line for line in _metrics(run) if "loss" in line]
     losses = [line["loss"] for line in told if line["stage"] == told[0]["stage"]]
     return (
@@ -37,9 +40,9 @@ def loss_line(run: Path) -> str:
     )
 
 
-def unlearned(run: Path) -> list[str]:
+def unlearned(run: AnyPath) -> list[str]:
     """One sentence for each thing that the run in ``run`` should have learned but did not."""
-    lines = _metrics(run)
+    lines = _metrics(location(run))
     measured: list[dict[str, Any]] = [line for line in lines if "held_out" in line]
     last = measured[-1]
     before = measured[0]["held_out"]

@@ -35,7 +35,7 @@ from faceloom.shards._format.storage import make_folder, move_folder
 from faceloom.shards._reading.local_copy import local_folder, local_model
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FPS
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.training._lora.base import check_base, find_base
 from faceloom.training._lora.files import read_adapter, write_adapter
 from faceloom.training._lora.layers import merge_adapter
@@ -83,7 +83,7 @@ class Export:
     """What was compared, if verification was requested."""
 
 
-def export(checkpoint: Path, layout: Layout, out: Path, *, ema: bool = False, verify: bool = False) -> Export:
+def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = False, verify: bool = False) -> Export:
     """Write the model of ``checkpoint`` (``RUN/checkpoints/step-NNNNNNNN``) to ``out``, completely or not at all.
 
     ``ema`` exports the moving average of the trained parameters. ``verify`` reads everything back before the folder gets its
@@ -91,6 +91,7 @@ def export(checkpoint: Path, layout: Layout, out: Path, *, ema: bool = False, ve
     that cannot hold the model, and if an adapter is to be merged into a base that has changed. Raises :class:`CheckFailed` if
     the files differ from the model when they are read back.
     """
+    checkpoint, out = location(checkpoint), location(out)
     if is_remote(checkpoint):
         checkpoint = _fetched(checkpoint)
     read = _read(checkpoint)

@@ -1,13 +1,15 @@
 """One training run, as the user requests it."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.shards._format.finding import find_dataset
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import TrainConfig
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, init=False)
 class Job:
     """What to train, on which data, and where to write it."""
 
@@ -21,6 +23,20 @@ class Job:
     rehearsal: bool = False
     """Only try every stage, and keep no checkpoint."""
 
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "data", tuple(map(find_dataset, self.data)))
-        object.__setattr__(self, "held_out", None if self.held_out is None else find_dataset(self.held_out))
+    def __init__(
+        self,
+        config: TrainConfig,
+        data: Sequence[AnyPath],
+        out: AnyPath,
+        held_out: AnyPath | None = None,
+        resume: bool = False,
+        rehearsal: bool = False,
+    ) -> None:
+        vars(self).update(
+            config=config,
+            data=tuple(map(find_dataset, data)),
+            out=location(out),
+            held_out=None if held_out is None else find_dataset(held_out),
+            resume=resume,
+            rehearsal=rehearsal,
+        )

@@ -17,6 +17,7 @@ from rich.console import Console
 
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import MetricsConfig
 from faceloom.training.metrics_display import Display
 from faceloom.training.run_folder import METRICS
@@ -85,7 +86,7 @@ class Metrics:
     def __init__(
         self,
         config: MetricsConfig,
-        out: Path,
+        out: AnyPath,
         *,
         rank: int,
         world: int,
@@ -94,6 +95,7 @@ class Metrics:
         run_config: Mapping[str, Any] | None = None,
         console: Console | None = None,
     ) -> None:
+        out = location(out)
         if config.wandb and importlib.util.find_spec("wandb") is None:
             raise UserError(
                 f"metrics.wandb is {config.wandb!r}, but the package wandb is not installed; "

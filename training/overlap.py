@@ -16,11 +16,13 @@ from faceloom.shards._matching.copies import find_links
 from faceloom.shards._matching.people import alike
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import MIN_SIMILARITY, codes_of, kept_clips
+from faceloom.storage.location import AnyPath, location
 
 
-def overlap_note(data: Sequence[Path], held_out: Path) -> str | None:
+def overlap_note(data: Sequence[AnyPath], held_out: AnyPath) -> str | None:
     """A note if the kept clips of ``held_out`` share people, sources or footage with the datasets ``data``; else None."""
-    roots = [held_out, *data]
+    held_out = location(held_out)
+    roots = [held_out, *map(location, data)]
     ledgers = [kept_clips(root) for root in roots]
     people, sources = _shared(roots, ledgers)
     with gathered(roots, [ledger["clip_id"].combine_chunks() for ledger in ledgers]) as (signatures, order):

@@ -9,6 +9,7 @@ from tokenizers import Tokenizer
 from tokenizers.models import WordLevel
 from transformers import PreTrainedTokenizerFast, T5Config, T5EncoderModel
 
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.networks.pretrained import CONFIG, find_part
 from faceloom.weights import hub
 
@@ -17,11 +18,12 @@ _HUB_ID = f"google/{SIGLIP}"
 _SPECIAL = {"pad_token": "<pad>", "eos_token": "</s>", "unk_token": "<unk>"}
 
 
-def write_text_parts(folder: Path) -> dict[str, list[str]]:
+def write_text_parts(folder: AnyPath) -> dict[str, list[str]]:
     """Write ``text_encoder/`` and ``tokenizer/``; returns their entries for ``model_index.json``.
 
     The release's pipeline cannot be loaded without them, although faces replace the text. So they are as small as can be.
     """
+    folder = location(folder)
     words = {word: number for number, word in enumerate(_SPECIAL.values())}
     sizes = {"d_model": 2, "d_kv": 1, "d_ff": 2, "num_layers": 1, "num_heads": 1}
     T5EncoderModel(T5Config(vocab_size=len(words), **sizes)).save_pretrained(folder / "text_encoder")
@@ -37,11 +39,12 @@ def write_text_parts(folder: Path) -> dict[str, list[str]]:
     }
 
 
-def copy_siglip(folder: Path, init: str, others: Iterable[str] = ()) -> bool:
+def copy_siglip(folder: AnyPath, init: str, others: Iterable[str] = ()) -> bool:
     """Copy SigLIP into ``folder``: from beside the model ``init``, from ``others``, or from the Hugging Face cache.
 
     ``others`` are folders of SigLIP. Returns False if none of these places has it whole.
     """
+    folder = location(folder)
     transformer = find_part(init, "transformer")
     places = [] if transformer is None else sorted(transformer.parent.glob("siglip*"))
     places += map(Path, others)
@@ -54,8 +57,9 @@ def copy_siglip(folder: Path, init: str, others: Iterable[str] = ()) -> bool:
     return False
 
 
-def siglip_remedy(folder: Path) -> str:
+def siglip_remedy(folder: AnyPath) -> str:
     """What to do with an export in ``folder`` that lacks SigLIP."""
+    folder = location(folder)
     return (
         f"{SIGLIP}/ is not included, because it is not on this machine. The code of SkyReels-A1 needs it there: "
         f"hf download {_HUB_ID} --local-dir {folder / SIGLIP}"

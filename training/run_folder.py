@@ -11,7 +11,6 @@
 
 import json
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 import faceloom
@@ -19,7 +18,7 @@ from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.shards._format.receipts import told_of
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
-from faceloom.storage.location import location
+from faceloom.storage.location import AnyPath, location
 
 RECORD = "run.json"
 CHECKPOINTS = "checkpoints"
@@ -32,13 +31,14 @@ BASE = "base_weights"
 """Key of the digest of an adapter's base: in ``deciding`` of its run, and in the record of its export."""
 
 
-def refuse_second_start(out: Path) -> None:
+def refuse_second_start(out: AnyPath) -> None:
     """Raise :class:`UserError` if ``out`` holds a run, which only ``--resume`` may continue."""
+    out = location(out)
     if RECORD in file_names(out):
         raise UserError(f"{out} already holds a run; continue it with --resume, or choose another --out")
 
 
-def claim(out: Path, record: Mapping[str, Any], resume: bool) -> None:
+def claim(out: AnyPath, record: Mapping[str, Any], resume: bool) -> None:
     """Make ``out`` the folder of the run that ``record`` describes, or check that it already is.
 
     ``record`` has the keys ``deciding`` (everything that decides the trained weights, which must be equal on resume),
@@ -46,6 +46,7 @@ def claim(out: Path, record: Mapping[str, Any], resume: bool) -> None:
     :mod:`faceloom.training.export`). Raises :class:`UserError` if the folder belongs to another run, if it belongs to this
     run and ``resume`` is false, or if it cannot be written.
     """
+    out = location(out)
     path, there = out / RECORD, file_names(out)
     if RECORD not in there:
         # A run deletes lines of the former and folders of the latter, so both must be its own.
@@ -74,9 +75,9 @@ def claim(out: Path, record: Mapping[str, Any], resume: bool) -> None:
         raise UserError(f"cannot write to {out}: {error.strerror}; choose another --out") from None
 
 
-def read_record(out: Path) -> dict[str, Any]:
+def read_record(out: AnyPath) -> dict[str, Any]:
     """``run.json`` of the run in ``out``. Raises :class:`UserError` if it is missing or cannot be read."""
-    path = out / RECORD
+    path = location(out) / RECORD
     try:
         record: dict[str, Any] = json.loads(read_bytes(path))
     except OSError as error:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from faceloom.shards._format.storage import file_names, files_below, make_folder
 from faceloom.storage import transfers
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 
 logger = logging.getLogger(__name__)
 
@@ -18,7 +18,7 @@ _EVERY_S = 60.0
 
 @contextmanager
 def growing_files(
-    out: Path, continued: Collection[str], every_s: float = _EVERY_S
+    out: AnyPath, continued: Collection[str], every_s: float = _EVERY_S
 ) -> Iterator[tuple[Path, Callable[[], None]]]:
     """Yield the folder for files that grow, and a function that uploads what has changed in it.
 
@@ -26,6 +26,7 @@ def growing_files(
     the files of ``out`` that are named in ``continued``. What changes there is uploaded every ``every_s`` seconds, whenever
     the function is called, and at the end. A failed upload does not end the run. It is logged once, and repeated later.
     """
+    out = location(out)
     if not is_remote(out):
         yield out, lambda: None
         return

@@ -10,6 +10,7 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from faceloom.shards._format.storage import make_folder
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.config import ValidationConfig
 from faceloom.training.diffusion.conditioning import Inputs, model_inputs
@@ -41,7 +42,7 @@ class Validation:
         schedule_config: Mapping[str, Any],
         world: World,
         dtype: torch.dtype,
-        out: Path,
+        out: AnyPath,
     ) -> None:
         self._config = config
         self._held_out = held_out
@@ -49,7 +50,7 @@ class Validation:
         self._schedule = NoiseSchedule(schedule_config, world.device)
         self._world = world
         self._dtype = dtype
-        self._out = out
+        self._out = location(out)
 
     def losses(self, model: nn.Module) -> dict[str, float]:
         """The training loss on held-out clips at fixed timesteps, without dropout. The result is the same on all ranks.

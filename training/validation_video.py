@@ -1,7 +1,5 @@
 """A video that shows a generated clip beside the model's input and the true clip."""
 
-from pathlib import Path
-
 import cv2
 import numpy as np
 import torch
@@ -10,6 +8,7 @@ from torch import Tensor
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import FPS, WIDTH
 from faceloom.shards.video import encode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.encoding.codec import Codec
 from faceloom.training.encoding.decoding import whole_frames
@@ -18,7 +17,7 @@ _CAPTION_PX = 32
 
 
 def write_comparison(
-    path: Path, codec: Codec, held_out: HeldOut, number: int, landmarks: Tensor, latents: Tensor, scale: float
+    path: AnyPath, codec: Codec, held_out: HeldOut, number: int, landmarks: Tensor, latents: Tensor, scale: float
 ) -> None:
     """Write ``path``: reference | landmarks | truth | generated, each 480×720 below a caption.
 
@@ -42,7 +41,7 @@ def write_comparison(
     frames = (
         np.concatenate([heading, np.concatenate(pictures, axis=1)]) for pictures in zip(*panels.values(), strict=True)
     )
-    write_atomic(path, encode_video(frames, FPS))
+    write_atomic(location(path), encode_video(frames, FPS))
 
 
 def _caption(text: str) -> np.ndarray:

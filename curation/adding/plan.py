@@ -15,9 +15,11 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
 from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, how_to_replace
 from faceloom.shards.schema import ADDED_LAYERS, FLOW_LAYER
+from faceloom.storage.location import AnyPath
 
 _SETTINGS = ("flow", "face", "run.flow", "run.held_mib", "run.wait_s", "storage")
 """The settings of curation that apply."""
@@ -43,13 +45,14 @@ class AddPlan(LayerPlan):
         return self.in_base or super().finished
 
 
-def prepare(dataset: Path, layer: str, source: str | None = None, overrides: Sequence[str] = ()) -> AddPlan:
+def prepare(dataset: AnyPath, layer: str, source: str | None = None, overrides: Sequence[str] = ()) -> AddPlan:
     """Plan ``layer`` (``flow`` or ``face-tokens``) with the settings of ``--config`` and ``--set``.
 
     Without a ``source``, ``overrides`` apply to the ``flow`` settings that the layer was begun with, or else the dataset.
     Raises :class:`UserError` that names the problem and the remedy: an unfinished dataset, a missing model, or a layer that
     was begun with other settings.
     """
+    dataset = find_dataset(dataset)
     if layer not in ADDED_LAYERS:
         raise UserError(
             f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)}, or make latents with: faceloom encode"

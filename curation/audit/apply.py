@@ -28,10 +28,12 @@ from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.receipts import KeptOut, kept_out, refuse_put_back
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards._format.tracks import with_decided_stretches
 from faceloom.shards.repack import Repacked, open_source, rewrite
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 logger = getLogger(__name__)
@@ -55,7 +57,7 @@ class Applied:
     recompute: Recompute | None
 
 
-def apply(dataset: Path, out: Path, source: str | None = None, overrides: Sequence[str] = ()) -> Applied:
+def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> Applied:
     """Write ``out``: ``dataset`` as other thresholds would have made it. ``dataset`` itself is never changed.
 
     The settings are those of ``source``, or else of ``dataset``, with the ``overrides`` on top. ``out`` has a row for every
@@ -65,6 +67,7 @@ def apply(dataset: Path, out: Path, source: str | None = None, overrides: Sequen
     Raises :class:`UserError` if no threshold differs, if a setting differs that changes the samples themselves, if nothing
     would be kept, or if ``dataset`` or ``out`` cannot be used.
     """
+    dataset, out = find_dataset(dataset), location(out)
     record, _ = open_source(dataset, out)
     was = recorded_config(record.config)
     now = reconfigured(was, source, overrides)

@@ -7,7 +7,6 @@ has only those that passed.
 import difflib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -27,7 +26,9 @@ from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.decisions import in_force, read_decisions
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import AnyPath, location
 
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
 _FEW = 100
@@ -87,7 +88,7 @@ class Calibration:
 
 
 def calibrate(
-    dataset: Path, names: Sequence[str] = (), quantile: float | None = None, labels: Path | None = None
+    dataset: AnyPath, names: Sequence[str] = (), quantile: float | None = None, labels: AnyPath | None = None
 ) -> Calibration:
     """Compute the percentiles of the statistics ``names``, or of all, and propose thresholds where there is a reason.
 
@@ -97,6 +98,8 @@ def calibrate(
     ``NOISE_MARGIN`` times the noise, and upper limits reject a tenth of it. Raises :class:`UserError` for an unknown
     statistic, a ``quantile`` outside 0 to 0.5, a dataset without decided clips, or labels that cannot be used.
     """
+    dataset = find_dataset(dataset)
+    labels = None if labels is None else location(labels)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
     known = statistics_under(config)

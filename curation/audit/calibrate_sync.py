@@ -18,10 +18,12 @@ from faceloom.errors import UserError
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import dequantise
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 from faceloom.weights.node_models import bring_to_node
 
@@ -49,12 +51,15 @@ class SyncCalibration:
     found_before: float
 
 
-def calibrate_sync(dataset: Path, out: Path, report: Callable[[str], None] = lambda _line: None) -> SyncCalibration:
+def calibrate_sync(
+    dataset: AnyPath, out: AnyPath, report: Callable[[str], None] = lambda _line: None
+) -> SyncCalibration:
     """Fit to the samples of ``dataset`` in which people talk (of a large one, to some of them), and write ``out``.
 
     ``sound.sync_fit`` takes that file. Raises :class:`UserError` if there is too little speech, and instead of overwriting a
     file that is no fit.
     """
+    dataset, out = find_dataset(dataset), location(out)
     refuse_foreign(out, begins_with(MARK))
     speech = SpeechFinder(bring_to_node({SPEECH_FILE: WANTED_BY})[SPEECH_FILE])
     canonical = read_geometry(landmarker_file(WANTED_BY))

@@ -20,11 +20,13 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.left_out import DROPPED, read_left_out, reasons_of
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._format.verdicts import read_verdicts
 from faceloom.shards.dataset import DatasetRecord, tar_path
+from faceloom.storage.location import AnyPath
 
 _WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
 _OUTCOME = ("outcome", "rule", "value", "threshold", "stage", "error", "message")
@@ -86,12 +88,13 @@ class Story:
     """For those of the clip and its other windows that exports and training leave out: the reason."""
 
 
-def explain(dataset: Path, clip: str) -> Story:
+def explain(dataset: AnyPath, clip: str) -> Story:
     """The story of the clip with the id or the source key ``clip``.
 
     A source key finds the clip of the manifest; an id also finds a further window. Raises :class:`UserError` if no clip
     matches, or if several do, and then lists their ids.
     """
+    dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset)
     tables = views(dataset)
     row, part = _row(tables["ledger"], dataset, clip)

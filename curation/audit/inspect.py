@@ -41,12 +41,14 @@ from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.people import COLUMNS, read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._reading.motion_weight import motion_weight
 from faceloom.shards._selecting.traits import ledger_fragments
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 _STEP = 2 * STRIDE
@@ -57,8 +59,8 @@ _BIG = 384
 
 
 def inspect(
-    dataset: Path,
-    out: Path,
+    dataset: AnyPath,
+    out: AnyPath,
     clip: str | None = None,
     rules: Sequence[str] | None = None,
     most: int | None = None,
@@ -70,6 +72,7 @@ def inspect(
     unless ``by_source``, for its id. Of rejected clips, only the first ``most`` are drawn. Raises errors like
     :func:`write_contact_sheets`, and if nothing was rejected.
     """
+    dataset, out = find_dataset(dataset), location(out)
     if clip is None and rules is None:
         yield from _write_kept(dataset, out, None, by_source)
         return
@@ -90,12 +93,13 @@ def inspect(
     yield from write_rejected(dataset, out, rejected, by_source)
 
 
-def write_contact_sheets(dataset: Path, out: Path, clip: str | None = None) -> list[Path]:
+def write_contact_sheets(dataset: AnyPath, out: AnyPath, clip: str | None = None) -> list[Path]:
     """Write ``out/<clip_id>.png`` for every kept clip, or for those that ``clip`` names by clip id or source key.
 
     Raises :class:`UserError` if there is no such clip, if it was not kept, if a shard is damaged, or if another file has the
     name of a sheet.
     """
+    dataset, out = find_dataset(dataset), location(out)
     return [*_write_kept(dataset, out, clip, by_source=False)]
 
 

@@ -17,6 +17,7 @@ from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import guarded
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 _HEADER = (
@@ -61,12 +62,12 @@ def moves_of(ledger: pa.Table, result: WhatIf | _Decided) -> Iterator[Move]:
             yield Move(*span, _verdict(before, row, rules), _verdict(now, row, rules))
 
 
-def write_moves(ledger: pa.Table, result: WhatIf, out: Path) -> int:
+def write_moves(ledger: pa.Table, result: WhatIf, out: AnyPath) -> int:
     """Write all of :func:`moves_of` to ``out`` as CSV, and return their number.
 
     Raises :class:`UserError` if ``out`` cannot be written, or exists and is no such list.
     """
-    return _write_list(moves_of(ledger, result), out)
+    return _write_list(moves_of(ledger, result), location(out))
 
 
 def moves_as_json(ledger: pa.Table, result: WhatIf, most: int) -> list[Mapping[str, Any]]:

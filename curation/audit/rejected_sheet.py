@@ -51,7 +51,7 @@ from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._format.receipts import refuse_put_back
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import AnyPath, is_remote, location
 
 _CHART_HEIGHT = 120
 _DEADLINE_S = 600.0
@@ -73,12 +73,13 @@ class Seen:
     frames: tuple[tuple[Picture, str], ...] = ()
 
 
-def write_rejected(dataset: Path, out: Path, rows: pa.Table, by_source: bool = True) -> Iterator[Path]:
+def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bool = True) -> Iterator[Path]:
     """Write a sheet for each of these ``rows`` of the ledger, named for its source or else its id, and yield its path.
 
     Where the source cannot be read, the sheet says so in place of the pictures. Raises :class:`UserError` if ``out`` cannot
     be written, or if the models are missing.
     """
+    dataset, out = location(dataset), location(out)
     if not len(rows):
         return
     refuse_put_back(dataset, rows)

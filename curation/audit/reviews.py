@@ -3,7 +3,6 @@
 import re
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -13,6 +12,7 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.inputs import tables
 from faceloom.inputs.cell_values import seconds, unguarded
+from faceloom.storage.location import AnyPath, location
 
 COLUMNS: tables.Columns = {
     "clip_id": ("clip", "id"),
@@ -49,11 +49,12 @@ class Review:
     note: str
 
 
-def read_reviews(path: Path, option: str = "--labels", config: CurationConfig | None = None) -> list[Review]:
+def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig | None = None) -> list[Review]:
     """The judged clips of a table; rows without a verdict are skipped.
 
     Raises :class:`UserError`, which names the bad row, also if there is no verdict at all or if a clip has two.
     """
+    path = location(path)
     table = tables.Table(path, COLUMNS, _NEEDED, option, held=True)
     rules = {rule.name for rule in rules_under(config)}
     found: dict[tuple[str, str, float | None], Review] = {}

@@ -13,6 +13,7 @@ from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 Picture = NDArray[np.uint8]
@@ -44,11 +45,12 @@ def sheet_name(source_key: str, t0_s: float, t1_s: float | None) -> str:
     return name if not t0_s and t1_s is None else f"{name} {t0_s:.6g}-{'end' if t1_s is None else f'{t1_s:.6g}'}s"
 
 
-def free_path(out: Path, name: str, clip_id: str) -> Path:
+def free_path(out: AnyPath, name: str, clip_id: str) -> Path:
     """Where to write the sheet of a clip: ``name``, with a number if another clip's sheet has that name.
 
     Raises :class:`UserError` if another file does.
     """
+    out = location(out)
     number = 1
     while True:
         path = out / (f"{name}.png" if number == 1 else f"{name} ({number}).png")
@@ -64,8 +66,9 @@ def _clip_of(path: Path) -> str:
         return str(sheet.info.get(_CLIP, ""))
 
 
-def write_sheet(path: Path, sheet: Picture, clip_id: str) -> None:
+def write_sheet(path: AnyPath, sheet: Picture, clip_id: str) -> None:
     """Write the picture as a PNG that also names its clip. Raises ``OSError``."""
+    path = location(path)
     texts = PngImagePlugin.PngInfo()
     texts.add_text(_CLIP, clip_id)
     data = io.BytesIO()

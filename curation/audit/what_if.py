@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -32,7 +31,9 @@ from faceloom.curation.rules.redecide import (
     statistics_of_rules,
 )
 from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]
 Flags = npt.NDArray[np.bool_]
@@ -128,12 +129,13 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
     return deciding.finish()
 
 
-def what_if_of(dataset: Path, source: str | None = None, overrides: Sequence[str] = ()) -> WhatIf:
+def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[str] = ()) -> WhatIf:
     """:func:`what_if` for a dataset folder, under the configuration ``source`` or else its own, with the ``overrides``.
 
     An unfinished dataset is judged by the clips decided so far. Raises :class:`UserError` if the dataset or the configuration
     does not exist.
     """
+    dataset = find_dataset(dataset)
     was, fragments = recorded_config(DatasetRecord.load(dataset).config), Fragments(dataset)
     deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(fragments, was))
     for batch in _batches_of(fragments, was):
@@ -142,9 +144,10 @@ def what_if_of(dataset: Path, source: str | None = None, overrides: Sequence[str
 
 
 def what_if_with_clips(
-    dataset: Path, source: str | None = None, overrides: Sequence[str] = ()
+    dataset: AnyPath, source: str | None = None, overrides: Sequence[str] = ()
 ) -> tuple[WhatIf, pa.Table]:
     """:func:`what_if_of`, and the ledger that it was computed from, which also has each clip's source and span."""
+    dataset = find_dataset(dataset)
     was = recorded_config(DatasetRecord.load(dataset).config)
     now = reconfigured(was, source, overrides)
     ledger = read_ledger(dataset, [*ledger_columns(was), "source_key", "t0_s", "t1_s"])

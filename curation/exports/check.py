@@ -29,6 +29,7 @@ from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, probe, skim
 from faceloom.errors import UserError
 from faceloom.shards._reading.decord_reader import import_decord
+from faceloom.storage.location import AnyPath, location
 
 _RATE = 0.005
 """By which share the rate of a video may differ: 23.976 and 29.97 pass as 24 and 30."""
@@ -42,7 +43,7 @@ _skim = lru_cache(maxsize=256)(skim)  # many rows may share a video, such as a b
 
 
 def check(
-    given: Path,
+    given: AnyPath,
     target: Target,
     frames: Frames | None,
     *,
@@ -57,6 +58,7 @@ def check(
     it is searched for the voice.
     Raises the errors of :func:`listings` and :class:`DecordTrial`, also while it is iterated over.
     """
+    given = location(given)
     _skim.cache_clear()  # files may have changed since the last check
     shapes: dict[tuple[int, int], str] = {}
     by_references: dict[bool, str] = {}

@@ -52,7 +52,7 @@ from faceloom.shards._format.storage import replacement, write_atomic
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
-from faceloom.storage.location import location
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.transfers import StorageConfig
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
@@ -478,8 +478,9 @@ def _write_wav(path: Path, sound: NDArray[np.float32], rate: int) -> None:
         writer.writeframes(codes.tobytes())
 
 
-def write_black(out: Path, fps: int, frames: int) -> None:
+def write_black(out: AnyPath, fps: int, frames: int) -> None:
     """Write the black video that stands for body poses in exports that a released version began, 480×720."""
+    out = location(out)
     with _video(out / BLACK, fps, _USUAL) as video:
         for _ in range(frames):
             video.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))

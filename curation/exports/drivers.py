@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,6 +13,7 @@ from faceloom.curation.footage.video import Probe
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
 
 _FACE_Y = 0.42
 """Where the middle of the face lies in the crop, as in that of a sample."""
@@ -36,7 +36,8 @@ class Driver:
 class Drivers:
     """The kept pairs of a ledger, by the files of both videos. Raises :class:`UserError` if there are none."""
 
-    def __init__(self, ledger: Path) -> None:
+    def __init__(self, ledger: AnyPath) -> None:
+        ledger = location(ledger)
         kept = [row for row in read_pairs(ledger) if row["outcome"] == "kept"]
         if not kept:
             raise UserError(f"{ledger} has no kept pair; compare other videos with `faceloom pairs`")

@@ -15,6 +15,7 @@ from faceloom.curation.exports.rows import Fault, Row, beside, listed
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.errors import UserError
 from faceloom.shards._format.left_out import DROPPED
+from faceloom.storage.location import AnyPath, location
 
 _LISTS = (".json", ".jsonl", ".csv")
 _MUSUBI_MAX_FRAMES = 129
@@ -46,12 +47,13 @@ class Listing:
         return cls(rows, target, lengths[0], fps, root, bucket, lengths[1:])
 
 
-def listings(given: Path, target: Target, frames: Frames | None) -> Iterator[Listing]:
+def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[Listing]:
     """What the trainer reads in a folder or, if ``given`` is a file, of a list or of its configuration.
 
     Without ``frames``, as many are trained on as the settings say, or the model usually takes. Several lengths count only
     if there are no settings, which must provide for them. Raises :class:`UserError` if there is nothing to read.
     """
+    given = location(given)
     if not given.exists():
         raise UserError(f"{given} does not exist; give the folder or the list that the trainer is to read")
     usual = (target.usual_frames,) if frames is None else target._lengths_of(frames)
@@ -211,8 +213,9 @@ def _datasets(path: Path, target: Target, asked: Lengths | None) -> Iterator[Lis
         yield replace(Listing._of(rows, reader, needed, rate, root), _folder=source.parent)
 
 
-def exported_frames(folder: Path, trainer: str) -> tuple[int | Lengths | None, int | None]:
+def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None, int | None]:
     """Frames and rate of an export for ``trainer`` in ``folder``; None if there is none, or if it has the model's rate."""
+    folder = location(folder)
     try:
         record: Any = json.loads((folder / "export.json").read_bytes())
         if record["trainer"] == trainer:

@@ -16,6 +16,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.left_out import DROPPED, REASONS
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import part_name
+from faceloom.storage.location import AnyPath, location
 
 SCHEMA = pa.schema(
     [
@@ -56,18 +57,20 @@ def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
     return row["outcome"] == "left out" and str(row["message"]).startswith(REASONS)
 
 
-def fragment_path(out: Path, part: int) -> Path:
+def fragment_path(out: AnyPath, part: int) -> Path:
     """The fragment of one part of the dataset."""
+    out = location(out)
     return out / "outcomes" / f"{part_name(part)}.parquet"
 
 
-def committed_parts(out: Path, parts: int) -> list[int]:
+def committed_parts(out: AnyPath, parts: int) -> list[int]:
     """Those of so many ``parts`` that have a fragment."""
+    out = location(out)
     return [part for part in range(parts) if fragment_path(out, part).is_file()]
 
 
 def write_fragment(
-    out: Path,
+    out: AnyPath,
     part: int,
     cuts: Sequence[Cut],
     sized: bool = False,
@@ -81,6 +84,7 @@ def write_fragment(
     is ``traced`` says where reference images and voices are from. One whose prompts quote what is ``spoken`` has
     :data:`SPOKEN`.
     """
+    out = location(out)
     before = read_fragment(out, part) if fragment_path(out, part).is_file() else SCHEMA.empty_table()
     rows = {row["clip_id"]: row for row in before.to_pylist()}
     for cut in cuts:
@@ -120,15 +124,16 @@ def drivers_of(fragment: pa.Table) -> dict[str, str] | None:
     return None if stored is None else dict(json.loads(stored))
 
 
-def read_outcomes(out: Path, parts: int) -> Iterator[pa.Table]:
+def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
     """The fragments in the dataset's order. Raises :class:`UserError` that names one that cannot be read."""
+    out = location(out)
     for part in range(parts):
         yield read_fragment(out, part)
 
 
-def read_fragment(out: Path, part: int) -> pa.Table:
+def read_fragment(out: AnyPath, part: int) -> pa.Table:
     """The fragment of one part. Raises :class:`UserError` if it cannot be read."""
-    path = fragment_path(out, part)
+    path = fragment_path(location(out), part)
     try:
         return pq.read_table(path)
     except (pa.ArrowException, OSError) as error:
@@ -136,16 +141,18 @@ def read_fragment(out: Path, part: int) -> pa.Table:
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None
 
 
-def exported_clips(out: Path, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
+def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
     """Id and caption of each exported clip of these parts."""
+    out = location(out)
     for part in parts:
         table = read_fragment(out, part)
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
-def exported_sizes(out: Path, parts: Iterable[int]) -> dict[str, tuple[int, int]] | None:
+def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, int]] | None:
     """Width and height of each exported clip of these parts, by its id; None if all have the size of a sample."""
+    out = location(out)
     sizes: dict[str, tuple[int, int]] = {}
     distinct: dict[tuple[int, int], tuple[int, int]] = {}  # one tuple for millions of clips
     for part in parts:
@@ -164,8 +171,9 @@ def _frames_by_clip(out: Path, parts: Iterable[int]) -> dict[str, int]:
     return {row["clip_id"]: row["frames"] for table in tables for row in table.to_pylist()}
 
 
-def write_lists_of(out: Path, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
+def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
     """Write the trainer's lists and settings for the exported clips of these parts."""
+    out = location(out)
     frames_of = _frames_by_clip(out, parts) if len(parse_frames(frames)) > 1 else None
     voices = (read_fragment(out, part).select(["clip_id", "voice_sample"]) for part in parts if target.names_references)
     voiced = {clip for rows in voices for clip in rows.drop_null()["clip_id"].to_pylist()}

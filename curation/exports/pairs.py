@@ -1,13 +1,13 @@
 """The ledger of pairs: which videos show the same motion in another appearance. ``faceloom pairs`` writes it."""
 
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 STATISTICS: Mapping[str, tuple[str, str]] = {
     "seconds": ("s", "how long both videos last"),
@@ -47,8 +47,9 @@ SCHEMA = pa.schema(
 )
 
 
-def read_pairs(path: Path) -> list[dict[str, Any]]:
+def read_pairs(path: AnyPath) -> list[dict[str, Any]]:
     """The rows of a ledger. Raises :class:`UserError` if it is none."""
+    path = location(path)
     try:
         table = pq.read_table(path)
     except (pa.ArrowException, OSError) as error:

@@ -34,6 +34,7 @@ from faceloom.curation.exports.loaders import (
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
 
 Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice"]
 """What a model reads of a clip.
@@ -200,16 +201,18 @@ class Target:
         are = "are" if nearest[1:] else "is"
         raise UserError(f"--frames {frames}: {why}; the nearest {are} {' and '.join(map(str, nearest))}")
 
-    def printed(self, out: Path, frames: int | Lengths, sizes: Collection[Size]) -> str:
+    def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
         """The trainer's arguments for the export ``out``, whose clips have these ``sizes``."""
+        out = location(out)
         text, lengths = self.arguments, parse_frames(frames)
         if self.size_arguments and not self._as_samples(sizes):
             own = self.size_arguments(self._contents(out, lengths, sizes))
             text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
         return text.format(out=shlex.quote(str(out.absolute())), frames=lengths[-1])
 
-    def notes(self, out: Path, sizes: Collection[Size]) -> list[str]:
+    def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
         """What the user must do besides passing the :meth:`printed` arguments."""
+        out = location(out)
         if self.loader == DIFFSYNTH and len(set(sizes)) > 1:
             return ["delete --height and --width from the trainer's script, or it crops all clips to that size"]
         if self.size_arguments is _recipes.videox_sizes and len(set(sizes)) > 1:
@@ -547,7 +550,7 @@ def target_of(trainer: str, fps: int | None) -> Target:
 
 
 def write_lists(
-    out: Path,
+    out: AnyPath,
     target: Target,
     frames: int | Lengths,
     clips: Iterable[tuple[str, str]],
@@ -560,6 +563,7 @@ def write_lists(
     ``sizes`` has the size of each by its id; without it, all are 720×480. With several lengths, ``frames_of`` has that of
     each. The clips ``voiced`` have a voice, where not all need one. A configuration that the user has edited stays.
     """
+    out = location(out)
     present: set[Size] = set()
     lengths = parse_frames(frames)
     by_bucket: dict[tuple[Size, int], list[dict[str, object]]] = {}

@@ -12,6 +12,7 @@ from PIL import Image, ImageCms, ImageOps
 
 from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 Picture = np.ndarray  # uint8 RGB [H, W, 3]
 
@@ -26,26 +27,29 @@ pi_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_images=Fa
 _DAMAGED = (OSError, ValueError, SyntaxError, EOFError, IndexError, RuntimeError)
 
 
-def read_image(path: Path, option: str = "portrait") -> Picture:
+def read_image(path: AnyPath, option: str = "portrait") -> Picture:
     """The picture in ``path`` as it is meant to be seen: uint8 RGB ``[H, W, 3]``.
 
     It is rotated as its Exif tag says. Colours in another profile, or in CMYK, are converted to sRGB. Transparent parts show
     white. If the file has several pictures, this is the first. Raises :class:`UserError`, naming the file and the remedy, for
     a file that cannot be read or that has more than :data:`MAX_IMAGE_PIXELS`. ``option`` is the one that gave the file.
     """
+    path = location(path)
     with _opened(path, option) as image:
         return np.asarray(_in_srgb(ImageOps.exif_transpose(image)), np.uint8)
 
 
-def image_size(path: Path) -> tuple[int, int]:
+def image_size(path: AnyPath) -> tuple[int, int]:
     """Width and height of the picture in ``path``, read from its header alone. Raises the errors of :func:`read_image`."""
+    path = location(path)
     with _opened(path) as image:
         return image.size
 
 
 @contextmanager
-def naming(path: Path, option: str) -> Iterator[None]:
+def naming(path: AnyPath, option: str) -> Iterator[None]:
     """Make errors name the user's file ``path``, and the ``option`` (without dashes) with which to give another one."""
+    path = location(path)
     try:
         yield
     except UserError as error:
@@ -55,8 +59,9 @@ def naming(path: Path, option: str) -> Iterator[None]:
         raise UserError(f"{str(error).rpartition(';')[0]}; give another file with --{option}") from None
 
 
-def check_writable(out: Path, option: str = "out") -> None:
+def check_writable(out: AnyPath, option: str = "out") -> None:
     """Raise :class:`UserError` unless a file ``out`` can be written: its folder must exist, and ``out`` must not be one."""
+    out = location(out)
     if out.is_dir():
         raise UserError(f"cannot write {out}: it is a folder; name a file in it with --{option}")
     if not out.absolute().parent.is_dir():

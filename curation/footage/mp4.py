@@ -13,6 +13,7 @@ from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
 
 AUDIO_RATE = 48_000
 _BLOCK = 1024  # samples that AAC encodes at a time
@@ -23,13 +24,14 @@ _BT601 = 6
 _X264_PARAMS = "threads=1" + (":asm=sse4.2" if platform.machine() in {"x86_64", "AMD64"} else "")
 
 
-def is_video(path: Path) -> bool:
+def is_video(path: AnyPath) -> bool:
     """Whether the local file is a video that a command made with :class:`Mp4Writer`.
 
     The file has no mark, but no other program leaves this combination: it names no program, states BT.601 three times, and
     has one x264 thread. The video of a sample does not count, because a user may have taken it out of a shard as a driving
     video.
     """
+    path = location(path)
     try:
         with open_footage(str(path)) as container:
             (video,) = container.streams.video

@@ -18,7 +18,7 @@ from faceloom.curation.manifest.edited import as_meant
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.storage import write_atomic
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.storage_errors import holds_secret
 from faceloom.storage.transfers import current, download
@@ -112,16 +112,17 @@ def record_batches(clips: Iterable[Clip]) -> Iterator[pa.RecordBatch]:
         yield pa.RecordBatch.from_arrays(arrays, schema=SCHEMA)
 
 
-def write_manifest(clips: Iterable[Clip], path: Path) -> int:
+def write_manifest(clips: Iterable[Clip], path: AnyPath) -> int:
     """Write the manifest, whole or not at all. Returns the number of clips. Raises the errors of :func:`write_batches`."""
-    return write_batches(record_batches(clips), path)
+    return write_batches(record_batches(clips), location(path))
 
 
-def write_batches(batches: Iterable[pa.RecordBatch], path: Path) -> int:
+def write_batches(batches: Iterable[pa.RecordBatch], path: AnyPath) -> int:
     """Write rows of :data:`SCHEMA` as a manifest, whole or not at all, with one batch in memory. Returns their number.
 
     Raises :class:`UserError` if there are no rows, or if two have the same id.
     """
+    path = location(path)
     identities: list[pa.RecordBatch] = []
 
     def write(stream: BinaryIO) -> None:
@@ -172,8 +173,9 @@ class Manifest:
             yield pending
 
 
-def open_manifest(path: Path) -> Manifest:
+def open_manifest(path: AnyPath) -> Manifest:
     """Open and check a manifest; a remote one is first copied here. Raises :class:`UserError` naming what is wrong."""
+    path = location(path)
     if not is_remote(path):
         return _open(path)
     copy = current().scratch.file(".parquet")

@@ -23,7 +23,7 @@ from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_b
 from faceloom.curation.manifest.duplicates import Candidate, duplicates, file_size
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_atomic
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 _NAMED = 3
@@ -69,12 +69,12 @@ class Report:
 
 def ingest(
     dataset: Dataset,
-    root: Path,
-    out: Path,
+    root: AnyPath,
+    out: AnyPath,
     *,
     name: str | None = None,
     licence: str | None = None,
-    exclusions: Path | None = None,
+    exclusions: AnyPath | None = None,
     columns: Sequence[str] = (),
 ) -> Report:
     """List the clips in ``root``, the folder of ``dataset``, and write the manifest ``out``, whole or not at all.
@@ -84,6 +84,8 @@ def ingest(
     if there is nothing to list, if a file cannot be written, or if one exists that Faceloom did not write. ``columns`` say
     what the columns of a list mean: ``HEADING=MEANING``.
     """
+    root, out = location(root), location(out)
+    exclusions = None if exclusions is None else location(exclusions)
     tally = _Tally()
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from faceloom.errors import UserError
 from faceloom.inputs import tables
 from faceloom.inputs.cell_values import local_file
+from faceloom.storage.location import AnyPath, location
 
 _KNOWN: tables.Columns = {
     "video": ("target", "target_video", "result", "generated", "video_file"),
@@ -22,13 +23,14 @@ class Candidate(NamedTuple):
     driving: Path
 
 
-def read_candidates(table: Path, say: Callable[[str], None] = lambda _note: None) -> list[Candidate]:
+def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: None) -> list[Candidate]:
     """The rows of ``table``, with columns video and driving; a pair that is listed twice counts once.
 
     Paths are relative to the table's folder. In the table of ``faceloom animate --batch``, which has no column video, the
     videos are found by their names. ``say`` receives a note about columns that are not used. Raises :class:`UserError` that
     names the line and the remedy. Does not check that the files exist.
     """
+    table = location(table)
     opened = tables.Table(table, _KNOWN, ("driving",), "TABLE", held=True, full=True)
     column = "video" if "video" in opened.taken else "name"
     if column not in opened.taken:

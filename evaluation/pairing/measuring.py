@@ -17,19 +17,20 @@ from faceloom.evaluation.pairing.agreement import compare
 from faceloom.evaluation.pairing.candidates import Candidate
 from faceloom.evaluation.pairing.view import FPS, View, view
 from faceloom.evaluation.track import FaceTracker
+from faceloom.storage.location import AnyPath, location
 
 Row = Mapping[str, Any]
 
 _faces: FaceTracker | None = None
 
 
-def start(task_file: Path) -> None:
+def start(task_file: AnyPath) -> None:
     """Prepare this process for measuring pairs."""
     global _faces  # a worker process has no other place to keep its networks between pairs
     # MediaPipe and FFmpeg write to stderr directly, which would garble the progress display.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     cv2.setNumThreads(1)
-    _faces = FaceTracker(task_file)
+    _faces = FaceTracker(location(task_file))
 
 
 def measure(candidate: Candidate, max_seconds: float) -> Row:

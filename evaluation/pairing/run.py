@@ -19,6 +19,7 @@ from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._format.storage import write_table
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import has_columns, refuse_foreign
 
 _EVERY_S = 10.0
@@ -27,10 +28,10 @@ _EVERY_S = 10.0
 
 def judge(
     candidates: Sequence[Candidate],
-    out: Path,
+    out: AnyPath,
     config: PairsConfig,
     say: Callable[[str], None] = lambda _line: None,
-    inputs: Sequence[Path] = (),
+    inputs: Sequence[AnyPath] = (),
 ) -> list[Row]:
     """Decide all ``candidates`` and write the ledger ``out``. Returns its rows, in the order of the candidates.
 
@@ -38,7 +39,10 @@ def judge(
     receives one line per pair that is measured. Raises :class:`UserError` if ``out`` cannot be written or is another
     file, such as one of ``inputs``, or if MediaPipe's models are not available.
     """
-    refuse_foreign(out, has_columns(lambda names: names == SCHEMA.names), inputs=[*inputs, *chain(*candidates)])
+    out = location(out)
+    refuse_foreign(
+        out, has_columns(lambda names: names == SCHEMA.names), inputs=[*map(location, inputs), *chain(*candidates)]
+    )
     rows = {
         candidate: _decided(row, config)
         for candidate, row in _measured_before(out, candidates, config.max_seconds).items()

@@ -5,9 +5,9 @@ import csv
 import io
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
-from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 SEPARATORS = (",", ";", "\t", "|")
 _HEADER_LINES = 20
@@ -23,12 +23,13 @@ _MARKS = (
 )
 
 
-def read_lines(path: Path, newline: str | None = None, *, split_long: bool = False) -> Iterator[str]:
+def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = False) -> Iterator[str]:
     """The lines of a text in UTF-8, or in UTF-16 or UTF-32 if it begins as one. Other bytes become lone surrogates.
 
     ``path`` may be a pipe, and ``newline`` is that of :func:`open`. Raises ``OSError``, and :class:`UserError` if the text is
     damaged or has a line too long for the memory. With ``split_long``, such a line comes in pieces.
     """
+    path = location(path)
     with path.open("rb") as file:
         text = io.TextIOWrapper(file, encoding=_encoding(file.peek(4)), errors="surrogateescape", newline=newline)
         number = 0
@@ -69,10 +70,10 @@ class Delimited:
     With ``strict``, quotes must be as in a CSV file. Raises ``OSError``, and :class:`UserError` if the file is no text.
     """
 
-    def __init__(self, path: Path, known: Callable[[Sequence[str]], int], *, strict: bool = True) -> None:
+    def __init__(self, path: AnyPath, known: Callable[[Sequence[str]], int], *, strict: bool = True) -> None:
         csv.field_size_limit(max(csv.field_size_limit(), _LINE))
         self._strict = strict
-        self._lines = read_lines(path, newline="")
+        self._lines = read_lines(location(path), newline="")
         self.headings: list[str] = []
         self.separator = ","
         self.first = ""

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import islice
-from pathlib import Path
 from typing import Any, TypeVar
 
 from faceloom.errors import UserError
@@ -18,6 +17,7 @@ from faceloom.inputs._json_rows import Rows, json_rows
 from faceloom.inputs._workbooks import workbook_rows
 from faceloom.inputs.cell_values import is_missing
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import scrubbed
 
 T = TypeVar("T")
@@ -48,7 +48,8 @@ class NoHeader(UserError):
 class BadCell(UserError):
     """A cell that cannot be read as meant. ``where`` is its place and its text, ``reason`` says what is wrong with it."""
 
-    def __init__(self, table: Path, line: int, column: str, text: str, reason: str) -> None:
+    def __init__(self, table: AnyPath, line: int, column: str, text: str, reason: str) -> None:
+        table = location(table)
         text = scrubbed(text.encode(errors="surrogatepass").decode(errors="replace"))[:80]
         shown = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
         self.where = f"{table.name}:{line} {column}" + (f" '{shown}'" if text else "")
@@ -110,7 +111,7 @@ class Table:
 
     def __init__(
         self,
-        path: Path,
+        path: AnyPath,
         columns: Columns,
         needed: Collection[str],
         option: str,
@@ -119,6 +120,7 @@ class Table:
         full: bool = False,
         by_heading: bool = False,
     ) -> None:
+        path = location(path)
         self.path = path
         self.comma_is_decimal = False
         """Whether cells are separated by semicolons, as spreadsheets do where the comma is the decimal sign."""

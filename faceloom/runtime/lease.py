@@ -18,7 +18,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from logging import getLogger
-from pathlib import Path
 from types import TracebackType
 from typing import Any, NoReturn
 
@@ -36,6 +35,7 @@ from faceloom.runtime.lease_file import (
     token_of,
     write,
 )
+from faceloom.storage.location import AnyPath, location
 
 logger = getLogger("faceloom.lease")
 
@@ -50,8 +50,8 @@ class Lease:
     If the last driver ran on another machine and left its file behind, entering takes up to ``expiry_s``. A warning says so.
     """
 
-    def __init__(self, path: Path, doing: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
-        self.path = path
+    def __init__(self, path: AnyPath, doing: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
+        self.path = location(path)
         self._doing = doing
         self._renew_s = renew_s
         self._expiry_s = expiry_s

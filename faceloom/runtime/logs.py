@@ -18,7 +18,7 @@ from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from typing import Any, TextIO
 
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 NOTE = 25
@@ -47,18 +47,20 @@ def set_up() -> None:
     logger.setLevel(logging.INFO)
 
 
-def default_file(output: Path, name: str) -> Path | None:
+def default_file(output: AnyPath, name: str) -> Path | None:
     """Return the default log file of a run, in the ``telemetry`` folder of its dataset. None for a remote output."""
+    output = location(output)
     return None if is_remote(output) else output / "telemetry" / f"{name}.jsonl"
 
 
 @contextmanager
-def log_file(path: Path | None, **context: Any) -> Iterator[None]:
+def log_file(path: AnyPath | None, **context: Any) -> Iterator[None]:
     """Also append every line to ``path``, as JSON with ``context``, host and process. If ``path`` is None, there is no file.
 
     At 256 MiB, the file is renamed to ``path.1``; up to three old files are kept. If the file cannot be written, one warning
     says so and the run continues without it. Raises :class:`UserError` if the file exists and is not such a log.
     """
+    path = None if path is None else location(path)
     if path is None:
         yield
         return

@@ -14,6 +14,9 @@ import fsspec  # type: ignore[import-untyped]
 from faceloom.errors import UserError
 from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
 
+AnyPath = str | os.PathLike[str]
+"""What public functions take as a path. :func:`location` makes a ``Path`` of it."""
+
 _URL = re.compile(r"([a-zA-Z][a-zA-Z0-9+.:-]*)://")
 _PACKAGES = {
     "s3": "'s3fs>=2026.3'",
@@ -29,7 +32,7 @@ _S3 = {"max_concurrency": 2, "config_kwargs": {"retries": {"total_max_attempts":
 _OPTIONS: dict[str, dict[str, Any]] = {"s3": _S3, "s3a": _S3}
 
 
-def location(text: str | os.PathLike[str]) -> Path:
+def location(text: AnyPath) -> Path:
     """Return the path that a string of a user or a manifest means. A path, such as an option's default, is returned as it is.
 
     Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``, which
@@ -38,7 +41,7 @@ def location(text: str | os.PathLike[str]) -> Path:
     for chained URLs, and for a URL with a password or a signature, because credentials must come from the environment.
     """
     if not isinstance(text, str):
-        return cast(Path, text) if hasattr(text, "iterdir") else Path(text)
+        return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
     url = _URL.match(text)
     if url is None:
         return Path(text)
@@ -84,7 +87,7 @@ def _options(protocol: str) -> dict[str, Any]:
     return {"use_listings_cache": False, **_OPTIONS.get(protocol, {})}
 
 
-def local_path(text: str | os.PathLike[str]) -> Path:
+def local_path(text: AnyPath) -> Path:
     """Return the path of a file or folder that must be on this machine. Raises :class:`UserError` for a URL."""
     path = location(text)
     if is_remote(path):

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
 from faceloom.weights.models import HubModel, file_sha256, hub_models
 
@@ -107,8 +108,9 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
     return folder
 
 
-def weights_in(folder: Path) -> list[Path]:
+def weights_in(folder: AnyPath) -> list[Path]:
     """The files of weights that are loaded from ``folder``. Raises ``ValueError`` if their index is damaged."""
+    folder = location(folder)
     names = _weights([file.name for file in folder.glob("*") if file.is_file()], folder.joinpath)
     return [folder / name for name in names if not name.endswith(_INDEX)]
 

@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 
 from faceloom.errors import UserError
 from faceloom.host.user_folders import in_home, temporary_folder
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
 
 _THIRD_PARTIES = "FACELOOM_THIRD_PARTY_MODELS"
@@ -201,7 +202,7 @@ def user_path(name: str, wanted_by: str) -> Path:
     return user_paths([name], wanted_by)[name]
 
 
-def user_paths(names: Iterable[str], wanted_by: str, folders: Sequence[Path] = ()) -> dict[str, Path]:
+def user_paths(names: Iterable[str], wanted_by: str, folders: Sequence[AnyPath] = ()) -> dict[str, Path]:
     """Return the files that the user supplied, by name. ``wanted_by`` is the config key that asks for them.
 
     They are looked for in ``$FACELOOM_MODELS``, then in the cache, then in ``folders``.
@@ -217,13 +218,14 @@ def user_paths(names: Iterable[str], wanted_by: str, folders: Sequence[Path] = (
     return {name: path for name, path in found.items() if path is not None}
 
 
-def locate_user_file(name: str, folders: Sequence[Path] = ()) -> Path | None:
+def locate_user_file(name: str, folders: Sequence[AnyPath] = ()) -> Path | None:
     """Look for the user-supplied file ``name`` where :func:`user_paths` does."""
     return _find(user_files()[name].file, folders)
 
 
-def file_sha256(path: Path) -> str:
+def file_sha256(path: AnyPath) -> str:
     """Return the sha256 of a file, in hex. Each process reads a file once, unless the file changes."""
+    path = location(path)
     stat = path.stat()
     return _sha256_once(path, stat.st_size, stat.st_mtime_ns)
 
@@ -291,9 +293,9 @@ def _how_to_supply(row: UserFile) -> str:
     return f"  {row.name}: {row.note}\n    from     {row.source}\n    licence  {row.licence}\n    put at   {row.put_at}"
 
 
-def _find(file: str, folders: Sequence[Path] = ()) -> Path | None:
+def _find(file: str, folders: Sequence[AnyPath] = ()) -> Path | None:
     group, _, name = file.rpartition("/")
-    for folder in filter(None, (_user_folder(), cache_folder(), *folders)):
+    for folder in filter(None, (_user_folder(), cache_folder(), *map(location, folders))):
         for path in (folder / file, folder / group.upper() / name):  # SkyReels-A1's release has FLAME/
             if path.is_file():
                 return path

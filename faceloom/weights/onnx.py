@@ -1,14 +1,14 @@
 """Reads networks from ONNX files that users supply."""
 
-from pathlib import Path
-
 import cv2
 
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 
-def read_network(file: Path, wanted_by: str) -> cv2.dnn.Net:
+def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
     """Read the network in ``file`` for the CPU. If OpenCV cannot, raises :class:`UserError` that names ``wanted_by``."""
+    file = location(file)
     try:
         return cv2.dnn.readNetFromONNX(str(file))
     except cv2.error as error:

@@ -7,14 +7,14 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage import transfers
-from faceloom.storage.location import file_system, is_remote, location
+from faceloom.storage.location import AnyPath, file_system, is_remote, location
 from faceloom.storage.storage_errors import is_transient
 
 DATASET_FOLDER = "dataset"
 """Where a build keeps its dataset."""
 
 
-def find_dataset(path: str | os.PathLike[str]) -> Path:
+def find_dataset(path: AnyPath) -> Path:
     """Return the dataset at ``path``, which is the folder or URL of a dataset or of a build, finished or not.
 
     A folder that is itself a dataset wins. If there is no dataset, ``path`` is returned, and its reader says what is wrong.

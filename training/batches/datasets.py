@@ -23,6 +23,7 @@ from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.batches.loss_weight import InertWatch
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
@@ -43,9 +44,9 @@ class TrainingData:
     was made with another codec, layout or face encoder than ``recipe`` names, or if the datasets differ from each other.
     """
 
-    def __init__(self, roots: Sequence[Path], recipe: Recipe, left_out: Stored | None = None) -> None:
+    def __init__(self, roots: Sequence[AnyPath], recipe: Recipe, left_out: Stored | None = None) -> None:
         _check_shrink(recipe)
-        made = [_read_origin(root, recipe) for root in roots]
+        made = [_read_origin(location(root), recipe) for root in roots]
         for root, other in zip(roots, made, strict=True):
             if other != made[0]:
                 raise UserError(
@@ -172,7 +173,8 @@ class HeldOut:
     Raises :class:`UserError` as :class:`TrainingData` does.
     """
 
-    def __init__(self, root: Path, recipe: Recipe, left_out: Stored | None = None) -> None:
+    def __init__(self, root: AnyPath, recipe: Recipe, left_out: Stored | None = None) -> None:
+        root = location(root)
         _check_shrink(recipe)
         origin = _read_origin(root, recipe)
         recipe = _with_layout(recipe, origin)

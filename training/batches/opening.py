@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Sequence
 from functools import cache, partial
-from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.shards._reading import skipped
@@ -11,29 +10,30 @@ from faceloom.shards.cache import shared_cache
 from faceloom.shards.plan import WINDOW_SHARDS
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import TOKENS_LAYER
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.training.config import DataConfig
 
 logger = logging.getLogger(__name__)
 
 
 def open_datasets(
-    roots: Sequence[Path], fields: Sequence[str], config: DataConfig, left_out: skipped.Stored | None = None
+    roots: Sequence[AnyPath], fields: Sequence[str], config: DataConfig, left_out: skipped.Stored | None = None
 ) -> tuple[ShardedDataset, ...]:
     """The datasets at ``roots``, each of which is a folder or a URL, without the samples that they leave out.
 
     A run gives what was ``left_out`` when it began. Raises :class:`UserError` if the cache cannot be created or is smaller
     than a shard, and like :class:`ShardedDataset`.
     """
+    folders = [location(root) for root in roots]
     # A model that began on the pixels in the base goes on with them after SigLIP's tokens were added.
     ignore = [TOKENS_LAYER] if config.face_tokens == "patches" else []
     resuming = None if left_out is None else {skipped.KEY: left_out}
     opened = partial(ShardedDataset, fields=fields, ignore=ignore, leave_out=True, resuming=resuming)
-    if not any(map(is_remote, roots)):
-        return tuple(map(opened, roots))
+    if not any(map(is_remote, folders)):
+        return tuple(map(opened, folders))
     copies = shared_cache(config.cache, config.cache_mib)
-    datasets = tuple(opened(str(root), cache=copies if is_remote(root) else None) for root in roots)
-    _check_size([dataset for root, dataset in zip(roots, datasets, strict=True) if is_remote(root)], config.cache_mib)
+    datasets = tuple(opened(str(root), cache=copies if is_remote(root) else None) for root in folders)
+    _check_size([dataset for root, dataset in zip(folders, datasets, strict=True) if is_remote(root)], config.cache_mib)
     return datasets
 
 

@@ -13,9 +13,11 @@ from faceloom.runtime.workers import pool_size as size_of
 from faceloom.runtime.workers import refuse_unreserved_gpu
 from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, resumed
 from faceloom.shards._deriving.layer_plan import layer_files as layer_files  # its former place
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
+from faceloom.storage.location import AnyPath
 from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.encoder import SOURCE_FIELDS
@@ -39,12 +41,13 @@ class EncodePlan(LayerPlan):
     source_fields = SOURCE_FIELDS
 
 
-def prepare(config: EncodeConfig, dataset: Path, layer: str = LATENTS_LAYER) -> EncodePlan:
+def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) -> EncodePlan:
     """Check the base layer, the codec and the models, and compare them with what ``dataset`` already holds of ``layer``.
 
     Raises :class:`UserError` that names the problem and the remedy: an unfinished dataset, a missing model, or a layer of
     that name that was encoded with other settings.
     """
+    dataset = find_dataset(dataset)
     _check_name(layer)
     base = finished_base(dataset)
     refuse_unreserved_gpu(config.codec.device, config.run.gpus, device_key="codec.device", gpus_key="run.gpus")

@@ -9,6 +9,7 @@ from safetensors import SafetensorError, safe_open
 
 from faceloom.errors import UserError
 from faceloom.shards._reading.local_copy import local_model
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
 
 if TYPE_CHECKING:
@@ -64,8 +65,9 @@ def _remedy(key: str) -> str:
     )
 
 
-def read_json(path: Path) -> dict[str, Any]:
+def read_json(path: AnyPath) -> dict[str, Any]:
     """Read a JSON object. Raises :class:`UserError` if the file is missing or holds something else."""
+    path = location(path)
     try:
         value = json.loads(path.read_text("utf-8"))
     except OSError as error:
@@ -83,7 +85,8 @@ class Weights:
     Raises :class:`UserError` if a file is missing or damaged, or if index and files disagree.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: AnyPath) -> None:
+        folder = location(folder)
         self._folder = folder
         index = folder / INDEX
         listed = read_json(index)["weight_map"] if index.is_file() else None

@@ -25,7 +25,7 @@ from typing import NoReturn
 import torch.distributed as dist
 
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 
 HUNG_EXIT_CODE = 75
 """Exit code of every rank that ends a hanging run: ``EX_TEMPFAIL``, a failure that may not occur at the next try."""
@@ -79,8 +79,9 @@ class Heartbeat:
     """
 
     def __init__(
-        self, folder: Path, rank: int, timeout_s: float, first_step_timeout_s: float = _FIRST_STEP_TIMEOUT_S
+        self, folder: AnyPath, rank: int, timeout_s: float, first_step_timeout_s: float = _FIRST_STEP_TIMEOUT_S
     ) -> None:
+        folder = location(folder)
         self._folder = folder
         self._rank = rank
         self._timeout_s = timeout_s
@@ -194,8 +195,9 @@ class Heartbeat:
         os._exit(HUNG_EXIT_CODE)
 
 
-def read_beats(folder: Path) -> list[Beat]:
+def read_beats(folder: AnyPath) -> list[Beat]:
     """The last records of the ranks in ``folder``, by rank. Ranks that have not written any are left out."""
+    folder = location(folder)
     beats = []
     with suppress(OSError):
         for path in _records(folder):

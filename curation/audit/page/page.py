@@ -31,9 +31,10 @@ from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.page.html import assemble, is_page
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import refuse_foreign
 
 _TITLE = "Faceloom audit"
@@ -64,8 +65,8 @@ class Written:
 
 
 def write_page(
-    dataset: Path,
-    out: Path,
+    dataset: AnyPath,
+    out: AnyPath,
     say: Callable[[str], None] = lambda _: None,
     most_rows: int = MOST_ROWS,
     review: int = 0,
@@ -81,6 +82,7 @@ def write_page(
     If the ledger has more than ``most_rows`` rows, the page has a sample of them. Raises :class:`UserError` if there is no
     dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if it exists and is not an audit page.
     """
+    dataset, out = find_dataset(dataset), location(out)
     if not is_remote(out):
         check_writable(out)
     refuse_foreign(out, is_audit_page)
@@ -125,8 +127,9 @@ def write_page(
     )
 
 
-def is_page_of(path: Path, name: str, record: DatasetRecord) -> bool:
+def is_page_of(path: AnyPath, name: str, record: DatasetRecord) -> bool:
     """Whether the file is the audit page of a dataset with this plain folder ``name`` and the settings of ``record``."""
+    path = location(path)
     page = read_bytes(path) if is_audit_page(path) else b""
     return f'{{"name":"{name}","command":'.encode() in page and record.config_fingerprint.encode() in page
 

@@ -22,6 +22,7 @@ from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
+from faceloom.storage.location import AnyPath, location
 
 PREVIEW_HEIGHT = 160
 _WIDEST = 284
@@ -43,8 +44,9 @@ class Preview:
     note: str = ""
 
 
-def kept_preview(dataset: Path, part: int, clip_id: str, text_boxes: Sequence[float] | None = None) -> Preview:
+def kept_preview(dataset: AnyPath, part: int, clip_id: str, text_boxes: Sequence[float] | None = None) -> Preview:
     """The beginning of a kept clip's sample in part ``part``, with its stored landmarks and ``text_boxes`` drawn on it."""
+    dataset = location(dataset)
     if not index_path(dataset, part).is_file():
         return Preview(None, f"{index_path(dataset, part)} does not exist")
     try:

@@ -11,17 +11,19 @@ from faceloom.curation.manifest.adapters.entries import LeftOut
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
 from faceloom.inputs.tables import plain
+from faceloom.storage.location import AnyPath, location
 
 NOT_UTF8 = "a row that is not UTF-8; save the file as UTF-8"
 RAGGED = "a row with more or fewer cells than the header"
 UNREADABLE = "a row that cannot be read as CSV"
 
 
-def text_lines(path: Path, name: str) -> Iterator[tuple[int, str] | LeftOut]:
+def text_lines(path: AnyPath, name: str) -> Iterator[tuple[int, str] | LeftOut]:
     """The lines of a text file that are not blank, with their numbers from 1. A line that is not UTF-8 is left out.
 
     ``name`` is the file's name in a :class:`LeftOut`. Raises :class:`UserError` if the file cannot be read.
     """
+    path = location(path)
     try:
         for number, line in enumerate(read_lines(path), 1):
             if not is_text(line):
@@ -32,13 +34,14 @@ def text_lines(path: Path, name: str) -> Iterator[tuple[int, str] | LeftOut]:
         raise _cannot_read(path, error) from None
 
 
-def csv_rows(path: Path, name: str, needed: Collection[str]) -> Iterator[tuple[int, dict[str, str]] | LeftOut]:
+def csv_rows(path: AnyPath, name: str, needed: Collection[str]) -> Iterator[tuple[int, dict[str, str]] | LeftOut]:
     """The rows of a CSV file with a header, by column, with the number of the line on which each begins. Cells are stripped.
 
     The columns of ``needed`` have these names, however the file spells them. A row that cannot be told apart from its
     neighbours with certainty is left out. ``name`` is the file's name in a :class:`LeftOut`. Raises :class:`UserError` if the
     file cannot be read, or if its header lacks a column of ``needed``.
     """
+    path = location(path)
     wanted = {plain(column): column for column in needed}
     try:
         table = Delimited(

@@ -19,20 +19,21 @@ from faceloom.errors import UserError
 from faceloom.inputs.cell_values import is_missing, truth
 from faceloom.inputs.delimited import is_text
 from faceloom.inputs.tables import BadCell, NoHeader, Row, Table
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.transfers import current, download
 
 _TOLD = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
 _REPEATED = "a row with the same file and time span as an earlier one"
 
 
-def entries(path: Path, columns: Sequence[str] = ()) -> Iterator[Entry]:
+def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     """One clip for each span in the table ``path``. What is no column of a clip becomes a label.
 
     ``columns`` are the values of ``--column``: ``HEADING=MEANING``. The dataset has the name of the table, without suffix. A
     key is the file's path relative to the table's folder or, if the file is elsewhere, its whole path. Raises
     :class:`UserError` if the table cannot be read, or if a column looks like a time and is not understood.
     """
+    path = location(path)
     given = read_options(columns)
     headings, sample, rows = _open(path, given)
     layout = Layout(path, headings, sample, given)

@@ -18,6 +18,7 @@ from faceloom.curation.manifest.adapters.table import DFEW
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 _EMOTIONS = ("happy", "sad", "neutral", "angry", "surprise", "disgust", "fear")
 _SMALL = "clip_224x224"
@@ -49,11 +50,12 @@ class _Known:
         return len(self.labels) > 1 or bool(self.test_sets & self.train_sets)
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """One clip per original video with a label. Its key is its number with five digits. DFEW does not name people.
 
     Raises :class:`UserError` if ``root`` has no label files, or if it has the small clips but no originals.
     """
+    root = location(root)
     tree = read_tree(
         root,
         annotation=lambda name: name.endswith((".csv", ".xlsx")),

@@ -6,22 +6,21 @@ file, fails later under its own name, in the ledger, where it is counted.
 
 from collections.abc import Iterator
 from itertools import filterfalse
-from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import pairs_of
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """One clip for every video below ``root``, with its relative path as source key.
 
     The dataset is named after the folder. Raises :class:`UserError` if ``root`` is not a folder.
     """
-    yield from entries_of_tree(read_tree(root))
+    yield from entries_of_tree(read_tree(location(root)))
 
 
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:

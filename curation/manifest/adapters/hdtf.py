@@ -11,7 +11,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from urllib.parse import parse_qs, urlsplit
 
 from faceloom.curation.manifest.adapters.annotations import text_lines
@@ -20,6 +20,7 @@ from faceloom.curation.manifest.adapters.table import HDTF
 from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.errors import UserError
+from faceloom.storage.location import AnyPath, location
 
 _SUBSETS = ("RD", "WDA", "WRA")
 _TIMES = "annotion_time"
@@ -75,13 +76,14 @@ class _Footage:
     """The clips that share seconds with another one of their video."""
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """One clip per span, from the whole video if it is on disk, else from the file that was cut to the span.
 
     Keys are ``RD_Radio11`` for a span of the whole video, and ``RD_Radio11_0`` for a file that was cut to it. The person is
     the name of the video without its trailing digits, but for the subset RD, whose videos are numbered and not named after
     their speakers. Raises :class:`UserError` if there is no table of spans, or if there are two different ones.
     """
+    root = location(root)
     tree = read_tree(root, lambda name: name.endswith(".txt"))
     yield from tree.passed_over
     subsets: dict[str, _Subset] = {}

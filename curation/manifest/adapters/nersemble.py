@@ -17,6 +17,7 @@ from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut,
 from faceloom.curation.manifest.adapters.table import NERSEMBLE
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
+from faceloom.storage.location import AnyPath, location
 
 _CALIBRATION = "camera_params.json"
 _SEQUENCES = "metadata_sequences.csv"
@@ -74,8 +75,9 @@ def off_axis_deg(yaw_deg: float, pitch_deg: float) -> float:
     return float(np.degrees(np.arccos(np.cos(np.radians(yaw_deg)) * np.cos(np.radians(pitch_deg)))))
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """The most frontal cameras of each sequence, at most two. Raises :class:`UserError` if ``root`` is not a folder."""
+    root = location(root)
     tree = read_tree(root, lambda name: name in (_CALIBRATION, _SEQUENCES))
     yield from tree.passed_over
     sequences: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)

@@ -29,6 +29,7 @@ from faceloom.curation.manifest.adapters.tree import (
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import apart
+from faceloom.storage.location import AnyPath, location
 
 _SHARD = re.compile(r"\d{5}", re.ASCII)
 _VIDEO = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
@@ -68,12 +69,13 @@ class _Row:
     shots: list[object] | None
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """One clip per downloaded file, if the CSV file says that it is desirable and a single shot. Its key is its name.
 
     An older CSV file says neither. All clips are then listed, and it is unknown whether they are single shots. Raises
     :class:`UserError` if ``root`` has no CSV file or several, or if a clip was downloaded with another one.
     """
+    root = location(root)
     root = folder_of(root)
     table, shards = yield from _top(root)
     disk = _Disk(_videos(root, shards))

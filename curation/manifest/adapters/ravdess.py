@@ -8,12 +8,13 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import product
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 
 from faceloom.curation.manifest.adapters.entries import Entry, LeftOut, Notice
 from faceloom.curation.manifest.adapters.table import RAVDESS
 from faceloom.curation.manifest.adapters.tree import read_tree
 from faceloom.curation.manifest.clips import Clip, label_text
+from faceloom.storage.location import AnyPath, location
 
 _NAME = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
 # Archives of one actor hold equal folders. People rename them (Actor_01_speech), or macOS does (Actor_01 2).
@@ -34,12 +35,12 @@ _INTENSITIES = {"01": "normal", "02": "strong"}
 _STATEMENTS = {"01": "kids", "02": "dogs"}
 
 
-def entries(root: Path) -> Iterator[Entry]:
+def entries(root: AnyPath) -> Iterator[Entry]:
     """One clip per take: the files of modality 01, with their names as keys.
 
     Raises :class:`UserError` if ``root`` is not a folder.
     """
-    tree = read_tree(root)
+    tree = read_tree(location(root))
     yield from tree.passed_over
     takes = {PurePosixPath(key).stem for key in tree.videos}
     listed: set[str] = set()

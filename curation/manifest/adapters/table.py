@@ -6,8 +6,9 @@ Adapters are imported only when they are needed, because the command line reads 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from importlib import import_module
-from pathlib import Path
 from typing import TYPE_CHECKING, cast
+
+from faceloom.storage.location import AnyPath, location
 
 if TYPE_CHECKING:
     from faceloom.curation.manifest.adapters.entries import Entry
@@ -27,11 +28,12 @@ class Dataset:
     origin: str
     layout: str
 
-    def entries(self, root: Path, columns: Sequence[str] = ()) -> Iterable["Entry"]:
+    def entries(self, root: AnyPath, columns: Sequence[str] = ()) -> Iterable["Entry"]:
         """The contents of ``root``, in the order of the manifest. Only a list takes ``columns``, the values of ``--column``.
 
         Raises :class:`UserError` if the folder does not have the dataset's layout.
         """
+        root = location(root)
         module, _, function = self.adapter.partition(":")
         adapter = cast("Callable[..., Iterable[Entry]]", getattr(import_module(module), function))
         return adapter(root, columns) if columns else adapter(root)

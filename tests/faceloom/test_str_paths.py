@@ -1,0 +1,114 @@
+"""Public functions take a ``str`` wherever they take a path. The annotations say so, and mypy holds the code to them."""
+
+import ast
+import pickle
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from faceloom.animation.animate import Pair
+from faceloom.config import load
+from faceloom.curation.audit.explain import explain
+from faceloom.curation.audit.what_if import what_if_of
+from faceloom.curation.exports.outcomes import committed_parts
+from faceloom.curation.ledger import read_ledger
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.samples import kept_sample
+from faceloom.curation.status import status_of
+from faceloom.errors import UserError
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import filled_tars
+from faceloom.storage.location import location
+from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
+from tests.archives import unpack
+from tests.released.signatures import PACKAGES
+
+ROOT = Path(__file__).parents[2]
+PLUMBING = {
+    "animation/app_work.py",
+    "curation/manifest/adapters/tree.py",
+    "faceloom/inputs/cell_values.py",
+    "faceloom/runtime/lease_file.py",
+    "faceloom/runtime/supervision.py",
+    "faceloom/storage/location.py",
+    "faceloom/storage/overwriting.py",
+    "faceloom/storage/transfers.py",
+    "faceloom/weights/downloads.py",
+}
+"""These get their paths from Faceloom, already converted, and some get one for each row or file."""
+PENDING = {
+    *("curation/audit/sql.py", "curation/audit/views.py", "curation/exports/plan.py", "curation/exports/rows.py"),
+    *("curation/captions/run.py", "curation/captions/sources.py", "curation/captions/store.py"),
+    *("shards/relations.py", "shards/repack.py", "shards/verify.py"),
+}
+
+
+def find_path_only(body):
+    """Yield the public parameters that take a path, but no string."""
+    for node in body:
+        if re.match("_(?!_init__|_call__)", getattr(node, "name", "_")):
+            continue
+        if isinstance(node, ast.ClassDef):
+            yield from (f"{node.name}.{each}" for each in find_path_only(node.body))
+            continue
+        for each in ast.walk(node.args):
+            hint = ast.unparse(each.annotation) if getattr(each, "annotation", None) else ""
+            if re.search(r"\b(Pure)?Path\b", hint) and not re.search(r"str \| Path|Path \| str|Callable", hint):
+                yield f"{node.name}({each.arg})"
+
+
+def test_no_public_signature_takes_only_a_path():
+    files = {path.relative_to(ROOT).as_posix() for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
+    public = {file for file in files if not re.search("/_(?!_init__)|^faceloom/cli/", file)}
+    found = {file: [*find_path_only(ast.parse((ROOT / file).read_bytes()).body)] for file in public - PENDING}
+    assert all(found.pop(file) for file in PLUMBING)
+    assert {file: names for file, names in found.items() if names} == {}, "take AnyPath, and convert it with location"
+
+
+@pytest.fixture
+def _builds(tmp_path, monkeypatch):
+    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.usefixtures("_builds")
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda root: status_of(root).blocks,
+        lambda root: read_ledger(root, ["clip_id"]),
+        lambda root: repr(explain(root, "captioned").rules),
+        lambda root: (result := what_if_of(root)).funnel(result.now),
+        lambda root: kept_sample(root, "captioned")["meta.json"],
+        lambda root: [tar.name for tar in filled_tars(root)],
+    ],
+)
+def test_an_entry_point_takes_a_dataset_a_build_and_a_url_as_str(read, s3):
+    location("s3://footage").fs.put("reviewed", "footage/talks", recursive=True)
+    expected = read(Path("reviewed/dataset"))
+    assert expected
+    assert read("reviewed/dataset") == read("reviewed") == read("s3://footage/talks") == expected
+
+
+@pytest.mark.usefixtures("_builds")
+def test_records_manifests_exports_and_checkpoints_open_by_str():
+    assert DatasetRecord.load("reviewed/dataset").complete
+    assert open_manifest("reviewed.parquet").path.name == "reviewed.parquet"
+    assert committed_parts("reviewed/export", 1) == [0]
+    assert latest_checkpoint("lora/checkpoints").path == Path("lora/checkpoints/step-00000002")
+    with pytest.raises(UserError, match="no readable dataset at absent"):
+        status_of("absent")
+
+
+@pytest.mark.usefixtures("_builds")
+def test_requests_hold_paths_and_can_be_sent_to_workers():
+    job = Job(load(TrainConfig, "demo"), ["reviewed"], "memory://run", "finished")
+    pair = Pair("a.jpg", "b.mp4", "c.mp4")
+    assert (*job.data, job.held_out) == (Path("reviewed/dataset"), Path("finished/dataset"))
+    assert (job.out, pair.out, pair.side_by_side) == (location("memory://run"), Path("c.mp4"), None)
+    for request in (job, pair):
+        assert pickle.loads(pickle.dumps(request)) == replace(request) == request  # noqa: S301
