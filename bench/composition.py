@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.curation._stretches import STRETCHES
+from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import composition
 from faceloom.shards._selecting.selection import selection_of

@@ -16,10 +16,11 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import _Pool
 from faceloom.shards._format.storage import read_bytes, write_atomic
+from faceloom.shards.dataset import _LENGTHS_NAME
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
-LENGTHS_NAME = "lengths.npy"
+LENGTHS_NAME = _LENGTHS_NAME
 LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16

@@ -3,26 +3,8 @@
 from dataclasses import dataclass
 from typing import Literal
 
-import pyarrow as pa
-
 LEFTOVER, LIMIT = "leftover", "limit"
 """Why time that breaks no rule is ``unused``: it is too short for another window, or the user has limited the samples."""
-
-STRETCHES = pa.list_(
-    pa.struct(
-        [
-            ("lane", pa.int32()),
-            ("t0_s", pa.float64()),
-            ("t1_s", pa.float64()),
-            ("outcome", pa.string()),
-            ("rule", pa.string()),
-            ("value", pa.float64()),
-            ("threshold", pa.float64()),
-            ("sample", pa.string()),
-            ("face", pa.list_(pa.float32())),
-        ]
-    )
-)
 
 
 @dataclass(frozen=True)

@@ -16,16 +16,17 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation._reused import Reuse
-from faceloom.curation._stretches import STRETCHES, Stretch
+from faceloom.curation._stretches import Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.errors import UserError
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._format.signatures import Signature
 from faceloom.shards._format.storage import file_names, parquet_sources, write_table
-from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path, part_name
+from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
 from faceloom.storage.location import AnyPath, location
 
 
@@ -60,7 +61,7 @@ SCHEMA = pa.schema(
         pa.field("stretches", STRETCHES),
     ]
 )
-TELEMETRY_FOLDER = "telemetry"
+TELEMETRY_FOLDER = _TELEMETRY_FOLDER
 TELEMETRY_SCHEMA = pa.schema(
     [("clip_id", pa.string()), ("stage", pa.string()), ("wall_s", pa.float64()), ("cpu_s", pa.float64())]
 )

@@ -16,6 +16,7 @@ from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
@@ -51,6 +52,11 @@ class Status:
         """Where the time of the decided footage went. It is read from the ledger on first use."""
         return account_of(stretch_batches(self.dataset, self._surveyed))
 
+    @cached_property
+    def _table(self) -> SampleTable | None:
+        """None until the run is complete, when people and copies can be known."""
+        return SampleTable(self.dataset, self.record) if self.record.complete else None
+
     @property
     def _of_manifest(self) -> pa.Table:
         # A repacked dataset has no manifest; its record counts samples instead of clips.
@@ -65,6 +71,7 @@ class Status:
             "decided": self.clips_decided,
             "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
             "samples": self.samples,
+            **({"training_samples": self._table.count()} if self._table and len(self._table.left_out()) else {}),
             "time": self.time.as_json(),
             "blocks": {"all": self.record.manifest.blocks, "committed": self.blocks},
             "drivers": [
@@ -88,6 +95,8 @@ class Status:
             lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
             if self.record.continues:
                 lines.append("readers see the dataset as it was before clips were added, until all are decided")
+        if self._table and (note := self._table.training_note()):
+            lines.append(note)
         for driver in self.drivers:
             lines += _driver(driver)
         return lines

@@ -1,13 +1,12 @@
 """Ask why clips were dropped: python examples/ask_ledger.py DATASET."""
 
 import sys
-from pathlib import Path
 
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
 from faceloom.curation.audit.what_if import what_if_of
 
-dataset = Path(sys.argv[1])
+dataset = sys.argv[1]
 
 # Rows with an of_clip are further windows of a clip.
 query = "SELECT coalesce(rule, outcome), count(*) FROM ledger WHERE of_clip IS NULL GROUP BY 1 ORDER BY 2 DESC"

@@ -1,4 +1,7 @@
-"""Faceloom turns raw footage of people into training data for portrait-animation video models. Start with :func:`build`."""
+"""Faceloom turns raw footage of people into training data for portrait-animation video models.
+
+Start with :func:`build` to make a dataset, or with :func:`open` to read one.
+"""
 
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -10,6 +13,8 @@ __version__ = "0.2.0"
 install()
 
 if TYPE_CHECKING:
+    from faceloom._opening.dataset import Dataset as Dataset
+    from faceloom._opening.dataset import open as open  # noqa: A004
     from faceloom.building._api import build as build
     from faceloom.building._result import BuildResult as BuildResult
     from faceloom.curation.adding._columns.api import measure as measure
@@ -20,6 +25,8 @@ if TYPE_CHECKING:
 else:
     # Imported at first use: they need Ray and the decoders, which take seconds, and which a reader of shards may lack.
     _LAZY = {
+        "open": "faceloom._opening.dataset",
+        "Dataset": "faceloom._opening.dataset",
         "build": "faceloom.building._api",
         "BuildResult": "faceloom.building._result",
         "measure": "faceloom.curation.adding._columns.api",

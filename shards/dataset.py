@@ -19,6 +19,7 @@ NEXT_RECORD_NAME = "dataset.next.json"
 """The record of a run that adds clips to a complete dataset. It replaces ``dataset.json``, which readers use, at the end."""
 SHARD_FOLDER = "shards"
 LEDGER_FOLDER = "ledger"
+_TELEMETRY_FOLDER, _LENGTHS_NAME = "telemetry", "lengths.npy"
 TRIAL_FOLDER = "trial"
 """A dataset within the dataset, of a few clips by which the cost of a run is estimated. It is deleted afterwards."""
 
@@ -126,6 +127,14 @@ class DatasetRecord(SealedRecord):
     def repacked(self) -> bool:
         """Whether ``faceloom shards repack`` made the dataset. If so, its parts are not blocks of a manifest."""
         return "repacked_from" in self.config
+
+    @property
+    def _has_labels(self) -> bool:
+        """Whether a repack for training has put captions and people into the tars."""
+        origin = self.config.get("repacked_from")
+        while origin and origin.get("scope") != "training":
+            origin = origin.get("repacked_from")
+        return bool(origin)
 
     def save(self, root: AnyPath, name: str = RECORD_NAME) -> None:
         """Write ``root/dataset.json`` atomically."""

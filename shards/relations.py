@@ -6,7 +6,7 @@ clips are asked for or chosen. So neither the dataset nor what was made of it ch
 Where a clip of the manifest has tracks, each counts as a clip here: they may be different people.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,23 +19,19 @@ import pyarrow.parquet as pq
 import scipy
 
 from faceloom.errors import UserError
+from faceloom.shards._format import relations as _file
+from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.inventory import expect_files
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.signatures import gathered
-from faceloom.shards._format.storage import parquet_source, parquet_sources, write_table
+from faceloom.shards._format.storage import parquet_sources, write_table
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._matching.copies import Link, find_links
 from faceloom.shards._matching.people import find_people
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.storage.location import AnyPath, location
 
-RELATIONS_NAME = "relations.parquet"
-SCHEMA = pa.schema(
-    [
-        pa.field("clip_id", pa.string(), nullable=False),
-        pa.field("copy_of", pa.string()),
-        pa.field("person_group", pa.string(), nullable=False),
-    ]
-)
-COLUMNS = ("copy_of", "person_group")
+RELATIONS_NAME, SCHEMA, COLUMNS = _file.RELATIONS_NAME, _file.SCHEMA, _file.COLUMNS
 MIN_SIMILARITY = 0.4
 """From which similarity (cosine) of their embeddings two clips may show one person."""
 
@@ -71,7 +67,7 @@ class Relations:
     largest: int
 
 
-def relate(roots: Sequence[Path], min_similarity: float = MIN_SIMILARITY) -> Relations:
+def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> Relations:
     """Find the copies and the people among the kept clips of the datasets ``roots``, and write it to each of them.
 
     Among copies, the best clip is that with the largest face, in steps of half an octave, then with the highest frame rate,
@@ -80,13 +76,14 @@ def relate(roots: Sequence[Path], min_similarity: float = MIN_SIMILARITY) -> Rel
 
     Raises :class:`UserError` if a dataset is missing, incomplete or damaged, given twice, or in use by a takedown.
     """
-    if len({root.absolute() for root in roots}) < len(roots):
+    found = list(map(find_dataset, roots))
+    if len({root.absolute() for root in found}) < len(found):
         raise UserError("a dataset is given twice; name each one once")
     with ExitStack() as held:
-        for root in roots:
+        for root in found:
             DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
             held.enter_context(writing(root, "copies", "copies"))
-        return _relate(roots, min_similarity)
+        return _relate(found, min_similarity)
 
 
 def _relate(roots: Sequence[Path], min_similarity: float) -> Relations:
@@ -126,11 +123,12 @@ def _relate(roots: Sequence[Path], min_similarity: float) -> Relations:
     )
 
 
-def read_relations(root: Path, record: DatasetRecord) -> pa.Table:
+def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
     """What was found of the dataset ``root``: one row for each kept clip, see :data:`SCHEMA`.
 
     Raises :class:`UserError` if nobody has looked for copies since the dataset was made or clips were added to it.
     """
+    root = location(root)
     table, remedy = find_relations(root), f"run: faceloom copies {root}"
     if table is None:
         raise UserError(f"the copies and people in {root} are not known yet; {remedy}")
@@ -139,28 +137,9 @@ def read_relations(root: Path, record: DatasetRecord) -> pa.Table:
     return table
 
 
-def find_relations(root: Path) -> pa.Table | None:
+def find_relations(root: AnyPath) -> pa.Table | None:
     """Like :func:`read_relations`, but None if nobody has looked for copies, and without clips that were added since."""
-    path = root / RELATIONS_NAME
-    try:
-        return pq.read_table(parquet_source(path))
-    except FileNotFoundError:
-        return None
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(f"{path} cannot be read ({error}); run: faceloom copies {root}") from None
-
-
-def _batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
-    """These ``columns`` of :func:`find_relations`, some rows at a time."""
-    path = root / RELATIONS_NAME
-    try:
-        with pq.ParquetFile(parquet_source(path), pre_buffer=False) as file:
-            for batch in file.iter_batches(columns=columns, use_threads=False):
-                yield pa.Table.from_batches([batch])
-    except FileNotFoundError:
-        return
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(f"{path} cannot be read ({error}); run: faceloom copies {root}") from None
+    return _file.read_relations_table(location(root))
 
 
 def related(rows: pa.Table, relations: pa.Table) -> pa.Table:
@@ -178,7 +157,7 @@ def clip_of(rows: pa.Table) -> pa.Array:
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
-def kept_clips(root: Path) -> pa.Table:
+def kept_clips(root: AnyPath) -> pa.Table:
     """The clips with samples: ``clip_id``, ``source``, ``person``, ``samples``, ``face_px``, ``sharpness`` and ``fps``.
 
     Each track counts as a clip. ``person`` is its ``person_id`` or else ``may_show``, which also has a column. Sources and
@@ -187,6 +166,7 @@ def kept_clips(root: Path) -> pa.Table:
     """
     import duckdb  # slow to import
 
+    root = location(root)
     tables = []
     for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
         try:
@@ -270,3 +250,4 @@ def _groups(
 
 def _write(root: Path, record: DatasetRecord, found: pa.Table) -> None:
     write_table(root / RELATIONS_NAME, found.replace_schema_metadata({"base": record.checksum}))
+    expect_files(root, [RELATIONS_NAME])

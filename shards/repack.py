@@ -2,9 +2,9 @@
 
 It can also copy a dataset into the same shards under another ledger, which keeps fewer clips.
 
-The bytes of every member are copied unchanged, and checked against their crc32c. Only ``meta.json`` gets the caption that
-``faceloom captions`` has given to a sample. The new dataset is built beside its final
-place and moved there when it is complete. An interrupted repack therefore leaves no dataset, and can be run again.
+The bytes of every member are copied unchanged, and checked against their crc32c. Only ``meta.json`` gets the sample's
+caption and, for training, its person. The new dataset is built beside its final place and moved there when it is complete.
+An interrupted repack therefore leaves no dataset, and can be run again.
 """
 
 import shutil
@@ -22,20 +22,19 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.captions import Caption, read_captions, write_captions
+from faceloom.shards._contents.carrying import Derivation
+from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.presence import take_inventory
+from faceloom.shards._contents.table import IN_META, SampleTable
+from faceloom.shards._format.captions import COLUMNS, Caption, write_captions
 from faceloom.shards._format.card import update_card
-from faceloom.shards._format.decisions import read_decisions, write_decisions
-from faceloom.shards._format.left_out import read_dropped
-from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures, read_values, write_parts
-from faceloom.shards._format.people_of_samples import carry_people, has_people
-from faceloom.shards._format.prompts import carry_trigger
-from faceloom.shards._format.receipts import kept_out, read_receipts, write_receipt
-from faceloom.shards._format.reviewed_captions import FROM_REVIEW, reviewers_captions
-from faceloom.shards._format.signatures import copy_signatures
+from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
+from faceloom.shards._format.people_of_samples import has_people
+from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.storage import make_folder, move_folder, parquet_source
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
 from faceloom.shards._format.tracks import track_of, without_stretches
-from faceloom.shards._format.worse_copies import carry_over
 from faceloom.shards._matching.sides import sides_of
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
@@ -47,6 +46,7 @@ from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.plan import permutation
 from faceloom.shards.relations import read_relations, related
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import AnyPath, location
 
 
 @dataclass(frozen=True)
@@ -75,8 +75,8 @@ class HeldOutPeople:
 
 
 def repack(
-    dataset: Path,
-    out: Path,
+    dataset: AnyPath,
+    out: AnyPath,
     samples_per_shard: int,
     shuffle: int | None = None,
     where: str | None = None,
@@ -86,10 +86,12 @@ def repack(
     max_per_source: str | None = None,
     take: str | None = None,
     seed: int | None = None,
+    scope: str = "not_dropped",
 ) -> Repacked:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
-    Samples that were dropped in review stay behind.
+    Samples that were dropped in review stay behind. With the ``scope`` "training", so do worse copies and people who were not
+    chosen. Then ``meta.json`` has each sample's caption, prompt and person, and no signatures or embeddings come along.
 
     Every shard but the last has ``samples_per_shard`` samples. They keep their order, or are permuted across all shards
     with the seed ``shuffle``. ``where`` is a SQL condition (DuckDB) on the columns of the ledger; only clips that meet it
@@ -105,17 +107,20 @@ def repack(
     Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
     selected. Also if copies or people are asked for, and nobody has looked for them.
     """
+    dataset, out = find_dataset(dataset), location(out)
+    if scope not in ("not_dropped", "training"):
+        raise UserError(f"--scope {scope}: give not_dropped or training; a repack never has dropped samples")
     selection = selection_of(max_per_person, max_per_source, take, seed)
     record, layers = open_source(dataset, out)
-    held_out = None
+    table, held_out = SampleTable(dataset, record), None
     notes: tuple[str, ...] = ()
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
-    origin |= {"shuffle": shuffle, "where": where}
+    origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
     with ExitStack() as building:
         unfinished = {out: building.enter_context(_built(dataset, out))}
         loaded = _load_ledgers(dataset, record, layers)
-        order, of_review = _without_dropped(loaded[0], _select(loaded[0], where))
+        order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where), scope)
         if selection is not None:
             origin["selection"] = selection.model_dump(mode="json")
             traits, ids = read_traits(dataset, record), loaded[0].rows["clip_id"].take(pa.array(order))
@@ -145,9 +150,11 @@ def repack(
                 "licences": _licences(record, loaded[0], parts),
                 "manifest": manifest,
             }
-            _write(unfinished[path], record.model_copy(update=update), [(layer, parts) for layer in loaded])
+            _write(table, unfinished[path], record.model_copy(update=update), [(layer, parts) for layer in loaded])
     samples = len(chosen[out])
     made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
+    if note := SampleTable(out).training_note():
+        of_review += (f"note: {note}; --scope training writes only these",)
     return replace(made, held_out=held_out, notes=(*notes, *of_review))
 
 
@@ -174,7 +181,7 @@ def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDAr
     return np.isin(group, held), len(held)
 
 
-def rewrite(dataset: Path, out: Path, ledger: pa.Table, config: Mapping[str, Any]) -> Repacked:
+def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> Repacked:
     """Write ``dataset``, with its complete layers, as a new dataset ``out`` under another ledger, which keeps fewer clips.
 
     ``ledger`` has one row for each row in the ledger of ``dataset``, in the same order. Every part has the same rows as
@@ -183,6 +190,7 @@ def rewrite(dataset: Path, out: Path, ledger: pa.Table, config: Mapping[str, Any
 
     Raises :class:`UserError` like :func:`repack`, and ``ValueError`` if ``ledger`` has other rows.
     """
+    dataset, out = location(dataset), location(out)
     record, layers = open_source(dataset, out)
     with _built(dataset, out) as unfinished:
         _, *others = _load_ledgers(dataset, record, layers)
@@ -198,18 +206,17 @@ def rewrite(dataset: Path, out: Path, ledger: pa.Table, config: Mapping[str, Any
         before = {name: record.config[name] for name in ("redecided_from",) if name in record.config}
         origin = {"base": record.checksum} | before
         rewritten = record.model_copy(update={"config": {**config, "redecided_from": origin}})
-        if decisions := read_decisions(dataset):
-            make_folder(unfinished)
-            write_decisions(unfinished, decisions)
-        _write(unfinished, rewritten, [(base, of_base), *((layer, of_layers) for layer in others)], all_lanes=True)
+        written = [(base, of_base), *((layer, of_layers) for layer in others)]
+        _write(SampleTable(dataset, record), unfinished, rewritten, written, whole=True)
     return _repacked(int(np.count_nonzero(kept)), len(of_base), (base, *others), layers)
 
 
-def open_source(dataset: Path, out: Path) -> tuple[DatasetRecord, list[LayerRecord]]:
+def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[LayerRecord]]:
     """Load the records of a dataset and of its layers, complete or not.
 
     Raises :class:`UserError` if the dataset is missing or incomplete, or if ``out`` exists.
     """
+    dataset, out = location(dataset), location(out)
     record = DatasetRecord.load_complete(dataset)
     _refuse_existing(out)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
@@ -285,14 +292,13 @@ def _read_ledger(fragments: Sequence[Path], sha256: Sequence[str]) -> tuple[pa.T
     return rows, np.repeat(np.arange(len(tables)), [len(table) for table in tables])
 
 
-def _select(base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
+def _select(table: SampleTable, base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
     """The numbers of the rows that meet ``where``, ascending."""
     chosen = np.ones(len(base.rows), bool)
     if where is not None:
-        from faceloom.shards._selecting.where import meeting  # DuckDB is slow to import
+        from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-        assert isinstance(base.record, DatasetRecord)
-        chosen = meeting(base.root, base.record, base.rows, where).copy()
+        chosen &= pc.is_in(base.rows["clip_id"], select_ids(table, where)).to_numpy()
     # They are there only if somebody has put files back.
     chosen &= ~kept_out(base.root).rows(base.rows)
     if not chosen.any():
@@ -302,14 +308,23 @@ def _select(base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
     return np.flatnonzero(chosen)
 
 
-def _without_dropped(base: StoredLayer, order: npt.NDArray[np.int64]) -> tuple[npt.NDArray[np.int64], tuple[str, ...]]:
-    """The rows ``order`` that no reviewer has dropped, and a note on the others."""
-    ids = base.rows["clip_id"].take(pa.array(order))
-    dropped = pc.is_in(ids, read_dropped(base.root)["clip_id"].combine_chunks()).to_numpy()
-    if dropped.all():
-        raise UserError(f"all selected samples were dropped in review; restore some: faceloom review {base.root}")
-    samples = counted(int(dropped.sum()), "sample", grouped=True)
-    return order[~dropped], (f"left out: {samples} dropped in review",) if dropped.any() else ()
+def _within_scope(
+    table: SampleTable, base: StoredLayer, order: npt.NDArray[np.int64], scope: str
+) -> tuple[npt.NDArray[np.int64], tuple[str, ...]]:
+    """The rows ``order`` that are in ``scope``, and a note on the others."""
+    ids, for_training = base.rows["clip_id"].take(pa.array(order)), scope == "training"
+    outside = pc.is_in(ids, table.left_out("training" if for_training else "not_dropped")["clip_id"]).to_numpy()
+    if not outside.any():
+        return order, ()
+    if for_training:
+        note = str(table.training_note(ids))
+        refusal = f"{note}; see why: faceloom review {base.root}"
+    else:
+        note = f"left out: {counted(int(outside.sum()), 'sample', grouped=True)} dropped in review"
+        refusal = f"all selected samples were dropped in review; restore some: faceloom review {base.root}"
+    if outside.all():
+        raise UserError(refusal)
+    return order[~outside], (note,)
 
 
 def _held_out(
@@ -336,67 +351,54 @@ def _held_out(
 
 
 def _write(
+    table: SampleTable,
     out: Path,
     record: DatasetRecord,
     layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]],
-    all_lanes: bool = False,
+    whole: bool = False,
 ) -> None:
     """Write the new dataset, with ``dataset.json`` last.
 
-    ``layers`` has the numbers of the rows in each part of each layer, with the base first. With ``all_lanes``, the people
-    of lanes without a sample come along, too.
+    ``layers`` has the numbers of the rows in each part of each layer, with the base first. They may be the ``whole`` ledger.
     """
 
     def write_layer(layer: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], run: str) -> dict[str, Any]:
         written = []
         for part, numbers in enumerate(parts):
-            captions = _captions(layer, numbers) if layer is base else {}
-            written.append(layer.write_part(out, part, numbers, run, captions))
+            rows = labels.take(pa.array(base.with_sample(numbers))).to_pylist() if layer is base else []
+            captions = {row["clip_id"]: Caption(row["caption"], row["caption_from"]) for row in rows if row["caption"]}
+            meta = {row.pop("clip_id"): row for row in rows} if record._has_labels else {}
+            written.append(layer.write_part(out, part, numbers, run, captions, meta))
             if captions:
                 write_captions(out, part, captions)
         return {"shards": tuple(file for file, _ in written), "ledger": tuple(sha256 for _, sha256 in written)}
 
     make_folder(out)
     (base, base_parts), *others = layers
-    written_rows = np.zeros(len(base.rows), bool)
-    written_rows[np.concatenate([np.empty(0, np.int64), *base_parts])] = True
-    with_sample = pc.equal(base.rows["outcome"], base.done).to_numpy() & written_rows
-    copy_signatures(base.root, out, track_of(base.rows).filter(pa.array(with_sample)))
-    part_of = np.zeros(len(base.rows), np.int32)
-    for part, numbers in enumerate(base_parts):
-        part_of[numbers] = part
-    carry_over(base.root, out, pa.table({"clip_id": base.rows["clip_id"], "part": part_of}).filter(with_sample))
-    tracks = pa.table({"track": track_of(base.rows), "part": part_of}).filter(with_sample)
-    carry_people(base.root, out, tracks, all_lanes=all_lanes)
-    carry_trigger(base.root, out)
-    for receipt in read_receipts(base.root):
-        write_receipt(out, receipt)
+    labels = table.read(["clip_id", *(IN_META if record._has_labels else COLUMNS)], "stored")
+    labels = labels.take(pc.index_in(base.rows["clip_id"], labels["clip_id"])).combine_chunks()
     written = record.model_copy(update=write_layer(base, base_parts, record.config_fingerprint) | {"continues": ()})
     for layer, parts in others:
         assert isinstance(layer.record, LayerRecord)
         of_new_base = layer.record.model_copy(update={"base": written.checksum})
         of_new_base.model_copy(update=write_layer(layer, parts, of_new_base.run)).save(out)
-    assert isinstance(base.record, DatasetRecord)
-    clips = base.rows["clip_id"].combine_chunks()
-    for measure in read_measures(base.root):
-        if not measure.shortfall(base.record):
-            # A measure has values only of samples; a table may describe any clip.
-            rows = base_parts if measure.declaration is None else [base.with_sample(numbers) for numbers in base_parts]
-            of_parts = [clips.take(pa.array(numbers)) for numbers in rows]
-            write_parts(out, written, measure, read_values(base.root, measure), of_parts)
+    made = Derivation(base.root, table.record, out, written, _keys(base, base_parts), whole, not record._has_labels)
+    for kind in KINDS:
+        if callable(kind.repack):
+            kind.repack(made)
+    take_inventory(out)
     update_card(out, written)
     written.save(out)
 
 
-def _captions(base: StoredLayer, numbers: npt.NDArray[np.int64]) -> dict[str, Caption]:
-    """The captions of the samples among these rows, by clip id."""
-    numbers = base.with_sample(numbers)
-    parts = base.part[numbers].tolist()
-    known = {part: read_captions(base.root, part) for part in set(parts)}
-    for part, captions in known.items():
-        captions |= {clip: Caption(text, FROM_REVIEW) for clip, text in reviewers_captions(base.root, part).items()}
-    clips = base.rows["clip_id"].take(pa.array(numbers)).to_pylist()
-    return {clip: known[part][clip] for clip, part in zip(clips, parts, strict=True) if clip in known[part]}
+def _keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:
+    """What :class:`Derivation` needs of the rows in each of ``parts``."""
+    columns = {"clip_id": base.rows["clip_id"], "track": track_of(base.rows), "row": np.arange(len(base.rows))}
+    keys = pa.table(columns | {"kept": pc.equal(base.rows["outcome"], base.done)}).combine_chunks()
+    return [
+        keys.take(numbers).append_column("part", [np.full(len(numbers), part, np.int32)])
+        for part, numbers in enumerate(parts)
+    ]
 
 
 def _licences(record: DatasetRecord, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> tuple[str, ...]:

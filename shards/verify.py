@@ -8,17 +8,19 @@ continues byte by byte.
 import hashlib
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.presence import find_lost
 from faceloom.shards._format.analysis_check import check_analysis
 from faceloom.shards._format.card import SHARDS_CARD_NAME
-from faceloom.shards._format.decisions import DECISIONS_NAME, read_decisions
-from faceloom.shards._format.measures import check_measures
-from faceloom.shards._format.people import PEOPLE_NAME, read_people
+from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.storage import is_temporary, parquet_source, read_bytes
 from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards.dataset import (
@@ -42,15 +44,17 @@ from faceloom.shards.layers import (
     layer_record_path,
 )
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER
+from faceloom.storage.location import AnyPath
 
 
-def verify(dataset_dir: Path) -> list[Problem]:
-    """Check a dataset with its layers, measures and analysis. An empty list means that every byte is as it was written.
+def verify(dataset_dir: AnyPath) -> list[Problem]:
+    """Check every kind of file in a dataset. An empty list means that none is damaged or lost.
 
     A damaged, missing or unreadable file never raises an error, but is reported as a :class:`Problem`. Memory grows
-    only with ``people.parquet`` and ``decisions.jsonl``. If ``dataset.json`` itself cannot be trusted, that is the only
+    only with the tables of people, copies and decisions. If ``dataset.json`` itself cannot be trusted, that is the only
     problem reported. If the record of a layer cannot be trusted, that is the only problem reported for this layer.
     """
+    dataset_dir = find_dataset(dataset_dir)
     try:
         record = DatasetRecord.load(dataset_dir)
     except UserError as error:
@@ -86,12 +90,7 @@ def verify(dataset_dir: Path) -> list[Problem]:
         blocks = record.in_work(dataset_dir).manifest.blocks
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
-    problems += [*check_measures(dataset_dir, record), *check_analysis(dataset_dir, record, base.remedy)]
-    for name, read in ((PEOPLE_NAME, read_people), (DECISIONS_NAME, read_decisions)):
-        try:
-            read(dataset_dir)
-        except UserError as error:
-            problems.append(Problem(name, None, str(error)))
+    problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_beside(dataset_dir, record)]
     return [*problems, *_check_strays(dataset_dir, blocks, base, layers)]
 
 
@@ -237,6 +236,21 @@ def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_Layer], list[Pr
         except UserError as error:
             problems.append(Problem(file, None, str(error)))
     return layers, problems
+
+
+def _check_beside(root: Path, record: DatasetRecord) -> list[Problem]:
+    """The problems of the files beside the ledger."""
+    problems = []
+    with suppress(UserError):  # the check of that kind reports it
+        problems += [Problem(file, None, str(LostFile.of(root, file, kind.command))) for kind, file in find_lost(root)]
+    for kind in KINDS:
+        try:
+            found = list(kind.check(root, kind.name, record)) if callable(kind.check) else []
+        except (OSError, UserError) as error:
+            found = [Problem(kind.name, None, str(error))]
+        told = {problem.message for problem in problems}  # a damaged inventory stops several checks
+        problems += [problem for problem in found if problem.file != kind.name or problem.message not in told]
+    return problems
 
 
 def _base_remedy(record: DatasetRecord) -> str:

@@ -6,9 +6,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._stretches import STRETCHES
 from faceloom.curation._time.spans import Flags, Floats, Ints, gaps, shares
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
+from faceloom.shards._format.ledger_columns import STRETCHES
 
 NOT_CHOSEN, REMOVED = "not_chosen", "removed"
 """More reasons for ``unused`` time: only the best windows were taken, or a repack has left it out."""

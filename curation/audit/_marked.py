@@ -10,7 +10,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._batches import Fragments, joined
-from faceloom.curation._stretches import STRETCHES
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.reviews import Review, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
@@ -18,6 +17,7 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, Place
+from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._format.places import Places, place_of
 from faceloom.shards._format.tracks import track_of
 

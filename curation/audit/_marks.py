@@ -8,6 +8,7 @@ from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._plural import counted
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import (
     DECISIONS_NAME,
     MOST_CHARACTERS,
@@ -15,7 +16,7 @@ from faceloom.shards._format.decisions import (
     append_decisions,
     read_decisions,
 )
-from faceloom.shards._format.left_out import read_left_out
+from faceloom.shards._format.left_out import dropped_ids
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -31,7 +32,7 @@ def take_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = 
     if others := len(marks) - len(judged):
         notes.append(f"{counted(others, 'reviewed clip is', 'reviewed clips are')} neither kept nor rejected in {root}")
     known = {decision.id for decision in read_decisions(root)}
-    dropped = set(read_left_out(root, [DECISIONS_NAME])["clip_id"].to_pylist())
+    dropped = dropped_ids(SampleTable(root).left_out("not_dropped"))
     new = [decision for decision in map(_decision, judged) if decision.id not in known]
     taken = [each for each in new if (each.action, each.of) != ("keep", "clip") or each.places[0].sample not in dropped]
     if others := len(new) - len(taken):

@@ -20,8 +20,9 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.left_out import DROPPED, read_left_out, reasons_of
+from faceloom.shards._format.left_out import DROPPED, reasons_of
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._format.verdicts import read_verdicts
@@ -106,7 +107,7 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     cost = tables["telemetry"].to_table(filter=of_part & (pc.field("clip_id") == row["clip_id"])).to_pylist()
     members = tables["samples"].to_table(filter=of_part & (pc.field("key") == row["clip_id"])).to_pylist()
     windows = tuple(_other_windows(tables["ledger"], row))
-    left_out = read_left_out(dataset)
+    left_out = SampleTable(dataset).left_out()
     left_out = left_out.filter(pc.is_in(left_out["clip_id"], pa.array([each["clip_id"] for each in (row, *windows)])))
     return Story(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window")} | _person(dataset, row),

@@ -16,22 +16,29 @@ from faceloom.curation.ledger import TELEMETRY_FOLDER, TELEMETRY_SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
-from faceloom.shards import relations
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format import relations
+from faceloom.shards._format.measures import mentions
+from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.storage import is_temporary, parquet_source
+from faceloom.shards._selecting.sample_view import SampleView, visible_columns
 from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import AnyPath, is_remote, location
 
+_BESIDE = "beside_ledger"
 _LEDGER = pa.schema([*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)])
 
 
-def views(dataset: Path, manifest: Path | None = None) -> dict[str, ds.Dataset]:
+def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dataset]:
     """The tables ``ledger``, ``samples``, ``telemetry`` and, if it is given, ``manifest``. Nothing is read yet.
 
     ``ledger`` has the rows of every fragment, with their ``part``. ``samples`` has the index of every layer, with ``part``
     and ``layer``. ``telemetry`` has the cost of every step of every clip, with ``part``; it is empty if the dataset has none.
     Raises :class:`UserError` if there is no dataset, or if it was not curated from ``manifest``.
     """
+    dataset = location(dataset)
+    manifest = None if manifest is None else location(manifest)
     record = DatasetRecord.load(dataset)
     ledger, telemetry, indexes = (_parts(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER))
     layer = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in indexes])
@@ -48,24 +55,31 @@ def views(dataset: Path, manifest: Path | None = None) -> dict[str, ds.Dataset]:
     return tables
 
 
-def joined(dataset: Path, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str, Any], dict[str, str]]:
+def joined(dataset: AnyPath, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str, Any], dict[str, str]]:
     """The ``tables`` of :func:`views`, and a view that adds to the ledger what lies beside it, as SQL.
 
-    That is what ``faceloom copies`` and ``faceloom captions`` found.
+    These are the columns of the table of samples, such as ``caption``, ``person`` and added measures.
     """
-    said = _parts(dataset / captions.CAPTIONS_FOLDER)
-    beside = {
-        "relations": (relations.find_relations(dataset), relations.COLUMNS, "coalesce(f.track, f.of_clip, f.clip_id)"),
-        "captions": (_dataset(said, captions.SCHEMA) if said else None, captions.COLUMNS, "f.clip_id"),
-    }
-    found = {name: table for name, (table, _, _) in beside.items() if table is not None}
-    if not found:
-        return dict(tables), {}
-    columns = ", ".join(f"{name}.{column} AS {column}" for name in found for column in beside[name][1])
-    joins = " ".join(f"LEFT JOIN {name} ON {name}.clip_id = {beside[name][2]}" for name in found)
-    others = {name: table for name, table in tables.items() if name != "ledger"}
-    select = f"SELECT f.* REPLACE ({columns}) FROM fragments f {joins}"  # noqa: S608
-    return {**others, "fragments": tables["ledger"], **found}, {"ledger": select}
+    dataset = location(dataset)
+    return _join(SampleTable(dataset, parts=committed_parts(dataset)), tables)
+
+
+def _join(
+    table: SampleTable, tables: Mapping[str, ds.Dataset], query: str = ""
+) -> tuple[dict[str, Any], dict[str, str]]:
+    """DuckDB scans the fragments itself, so that a query over a large ledger needs little memory."""
+    added = [name for name in visible_columns(table, query) if name in table.added]
+    stored = tables["ledger"].schema.names
+    replaced = ", ".join(f'b."{name}" AS "{name}"' for name in added if name in stored)
+    further = "".join(f', b."{name}"' for name in added if name not in stored)
+    select = f"SELECT f.* REPLACE ({replaced}){further} FROM fragments f LEFT JOIN {_BESIDE} b USING (part, clip_id)"  # noqa: S608
+    found = {name: each for name, each in tables.items() if name != "ledger"}
+    found |= {"fragments": tables["ledger"], _BESIDE: SampleView(table, added, None, on=("part", "clip_id"))}
+    if (not query or mentions(query, ["relations"])) and table.sources.relations is not None:
+        found["relations"] = table.sources.relations
+    if not query or mentions(query, ["captions"]):
+        found["captions"] = _dataset(_parts(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA)
+    return found, {"ledger": select}
 
 
 # pyarrow has this option since version 20.

@@ -17,7 +17,11 @@ from faceloom.curation.captions.store import FROM_FILE, Caption, label_caption, 
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
+from faceloom.shards._contents.presence import forget_lost
+from faceloom.shards._format.captions import CAPTIONS_FOLDER, captions_file
+from faceloom.shards._format.inventory import expect_files
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
+from faceloom.shards._format.sample_captions import FROM_LABEL
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.schema import decode_field
@@ -25,7 +29,6 @@ from faceloom.storage.location import location
 
 logger = getLogger("faceloom.curation.captions.run")
 
-_LABEL = "label"
 _MOST_IN_A_ROW = 5
 """After so many samples in a row without an answer, the source is at fault."""
 
@@ -96,7 +99,7 @@ class Captioning:
             samples, known = [], {}
             for sample, labels in kept_samples(self._root, part, taken_down):
                 label = label_caption(labels)
-                if caption := before.get(sample.clip_id) or (Caption(label, _LABEL) if label else None):
+                if caption := before.get(sample.clip_id) or (Caption(label, FROM_LABEL) if label else None):
                     known[sample.clip_id] = caption
                 if not caption or self._outranks(caption.source) or (self._replaced and sample.clip_id not in done):
                     samples.append(sample)
@@ -140,6 +143,9 @@ class Captioning:
         """End the run. Returns the number of samples by where their caption is from; "" are those that have none."""
         if self._replaced:
             self._replaced.finish()
+        # This command is the repair for lost captions, even where its source has none to give.
+        forget_lost(self._root, CAPTIONS_FOLDER)
+        expect_files(self._root, [captions_file(part) for part, found in self._found.items() if found.keys() - {""}])
         found = Counter({"": 0})
         for part in sorted(self._found):
             found.update(self._found[part])

@@ -6,6 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.fingerprint import fingerprint
+from faceloom.shards._format.captions import PROGRESS_FOLDER
 from faceloom.shards._format.storage import parquet_source, remove_folder, write_table
 from faceloom.shards.dataset import part_name
 
@@ -14,7 +15,7 @@ class Replaced:
     """The progress of the source ``name`` in the dataset ``root``: a table of clip ids for each part."""
 
     def __init__(self, root: Path, name: str, question: str) -> None:
-        self._folder = root / "captions-in-progress"
+        self._folder = root / PROGRESS_FOLDER
         self._by = {b"by": fingerprint(name=name, question=question).encode()}
 
     def read(self, part: int) -> set[str]:

@@ -4,17 +4,18 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 from faceloom.curation.captions._captioning import Captioning, Work, answer_of
 from faceloom.curation.captions.sources import CaptionSource
 from faceloom.runtime.lease import Lease
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import AnyPath
 
 
 def give_captions(
-    root: Path, source: CaptionSource, *, replace: bool, report: Callable[[int, int], None]
+    root: AnyPath, source: CaptionSource, *, replace: bool, report: Callable[[int, int], None]
 ) -> Counter[str]:
     """Ask ``source`` for a caption of every sample that has none, or of all of them with ``replace``.
 
@@ -22,6 +23,7 @@ def give_captions(
     number of parts that are done, and of all. Raises :class:`UserError` if the dataset is unfinished or damaged, and with the
     last reason if the source fails again and again. Also while a takedown or another run of this is at work.
     """
+    root = find_dataset(root)
     DatasetRecord.load_complete(root)  # no lease is written into a folder that is not a dataset
     with writing(root, "captions", "captions") as lease:
         work = Captioning(root, source.name, source.question, replace=replace)

@@ -21,6 +21,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.inputs import tables
 from faceloom.inputs.cell_values import unguarded
 from faceloom.shards.video import decode_video
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
 
 PROMPT = (
@@ -70,11 +71,12 @@ MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
 """Sentences made of what was measured."""
 
 
-def of_table(path: Path) -> CaptionSource:
+def of_table(path: AnyPath) -> CaptionSource:
     """The captions of a table with the column ``caption``, and ``clip_id`` or ``source``, the name of the clip's source.
 
     Raises :class:`UserError` that names a row without clip or source, or with another caption than an earlier one.
     """
+    path = location(path)
     columns = {"caption": ("text", "prompt"), "clip_id": ("clip", "id"), "source": ("source_key", "video", "file")}
     found: dict[str, str] = {}
     for row in tables.Table(path, columns, ("caption",), "--table"):

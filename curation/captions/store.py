@@ -1,11 +1,8 @@
 """Captions beside the ledger, see :mod:`faceloom.shards._format.captions`, and those that a clip's labels hold."""
 
-import json
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 from typing import Any
 
-from faceloom.curation.captions._trigger import with_trigger
 from faceloom.shards._format.captions import (
     CAPTIONS_FOLDER,
     COLUMNS,
@@ -15,7 +12,9 @@ from faceloom.shards._format.captions import (
     write_captions,
 )
 from faceloom.shards._format.prompts import read_prompts
-from faceloom.shards._format.reviewed_captions import reviewers_captions
+from faceloom.shards._format.sample_captions import SampleCaptions, parse_label
+from faceloom.shards._format.trigger import with_trigger
+from faceloom.storage.location import AnyPath, location
 
 __all__ = [
     "CAPTIONS_FOLDER",
@@ -34,25 +33,23 @@ FROM_FILE = "file"
 """The source of a caption that lies beside its video."""
 
 
-def trigger_of(root: Path) -> str | None:
+def trigger_of(root: AnyPath) -> str | None:
     """The word of ``build --trigger``, which :func:`caption_texts` puts into every caption of the dataset ``root``."""
-    record = read_prompts(root)
+    record = read_prompts(location(root))
     return None if record is None else record.trigger
 
 
 def label_caption(labels: str | None) -> str | None:
     """The label ``caption`` of a clip, if there is one that says anything."""
-    caption = json.loads(labels).get("caption") if labels else None
-    return " ".join(caption.split()) or None if isinstance(caption, str) else None
+    return parse_label(labels)
 
 
-def caption_texts(root: Path, part: int, rows: Iterable[Mapping[str, Any]], *, reviewed: bool = True) -> dict[str, str]:
+def caption_texts(
+    root: AnyPath, part: int, rows: Iterable[Mapping[str, Any]], *, reviewed: bool = True
+) -> dict[str, str]:
     """What the samples show, by clip id: the captions of ``part``, or else the labels of its ledger ``rows``.
 
     If ``reviewed``, the captions that reviewers wrote come before both.
     """
-    labels = {row["clip_id"]: label_caption(row.get("labels")) for row in rows}
-    given = {clip_id: caption.text for clip_id, caption in read_captions(root, part).items()}
-    given |= reviewers_captions(root, part) if reviewed else {}
-    trigger = trigger_of(root)
-    return {clip_id: with_trigger(text, trigger) for clip_id, text in (labels | given).items() if text}
+    captions = SampleCaptions(location(root), reviewed=reviewed)
+    return {clip: with_trigger(each.text, captions.trigger) for clip, each in captions.read(part, rows).items()}

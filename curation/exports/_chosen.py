@@ -22,7 +22,8 @@ from faceloom.curation._clip_lengths import _ROUNDED_S
 from faceloom.curation.exports.outcomes import read_fragment
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.shards._format.left_out import DROPPED, despite, read_left_out, unwanted
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import DROPPED, despite, unwanted
 from faceloom.shards._format.receipts import COLUMNS, kept_out
 from faceloom.shards._format.storage import write_table
 from faceloom.shards._selecting.choosing import choose
@@ -71,7 +72,8 @@ def select(
     traits = read_traits(dataset, base)
     fitting = np.searchsorted(seconds, traits.seconds + _ROUNDED_S, "right")
     traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
-    allowed = samples_meeting(dataset, base, traits, where)
+    table = SampleTable(dataset, base)
+    allowed = samples_meeting(table, traits, where)
     paths = [ledger_path(dataset, part) for part in range(base.manifest.blocks)]
     ids = [ledger["clip_id"].combine_chunks() for ledger in read_fragments(paths, ["clip_id"])]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
@@ -82,7 +84,7 @@ def select(
     before = traits.among(stored["clip_id"]) & ~was_unwanted & ~was_dropped
     if np.any(before & ~allowed):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
-    left_out = read_left_out(dataset)
+    left_out = table.left_out()
     is_dropped = traits.among(left_out["clip_id"].filter(pc.ends_with(left_out["reason"], DROPPED)))
     is_unwanted = (traits.among(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
     allowed = allowed & ~is_unwanted

@@ -26,8 +26,9 @@ from faceloom.curation.exports.outcomes import (
 )
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.host._plural import counted
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME
-from faceloom.shards._format.left_out import read_left_out, reasons_of
+from faceloom.shards._format.left_out import reasons_of
 from faceloom.shards._format.storage import write_table
 
 
@@ -98,7 +99,7 @@ def follow(
         begin()
     reasons = {}
     if (dataset / DECISIONS_NAME).exists() or (out / ASIDE).exists():
-        left_out = read_left_out(dataset)
+        left_out = SampleTable(dataset).left_out()
         reasons = reasons_of(left_out.filter(pc.is_null(left_out["instead"])))  # copies depend on what is cut
     moved = follow_drops(out, target, done, reasons, begin)
     prompts = follow_captions(dataset, out, target, lengths, caption, done, begin)

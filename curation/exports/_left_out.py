@@ -18,7 +18,8 @@ from faceloom.curation.exports.outcomes import (
     without_files,
 )
 from faceloom.curation.exports.targets import Target
-from faceloom.shards._format.left_out import FILES, despite, read_left_out, reasons_of
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import despite, reasons_of
 from faceloom.shards._format.storage import write_table
 
 _Row = dict[str, object]
@@ -66,7 +67,7 @@ def find_changes(
     A copy takes the place of a better clip that is not chosen, has failed or is left out. Raises :class:`UserError` if a
     table cannot be read.
     """
-    left_out = read_left_out(dataset, [name for name in FILES if (dataset / name).exists()])
+    left_out = SampleTable(dataset).left_out()
     wanted = None if chosen is None else frozenset[str]().union(*chosen)
     missing = set()
     if better := set(left_out["instead"].combine_chunks().flatten().to_pylist()):

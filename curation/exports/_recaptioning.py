@@ -9,17 +9,18 @@ from typing import Any
 
 import pyarrow as pa
 
-from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.exports._edits import prompt_in
 from faceloom.curation.exports._frames import Lengths
-from faceloom.curation.exports._given_caption import with_given_caption
+from faceloom.curation.exports._given_caption import choose_caption
 from faceloom.curation.exports._recipes import MUSUBI_LISTS
 from faceloom.curation.exports._spoken import said_in
 from faceloom.curation.exports._words import Transcript, differs_in_speech, prompt, with_references
 from faceloom.curation.exports.outcomes import SPOKEN, fragment_path, read_fragment
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.ledger import read_fragments
+from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import write_atomic, write_table
+from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards.dataset import ledger_path
 
 _JOURNAL = "outcomes/.rewriting"
@@ -36,9 +37,12 @@ class Recaptioned:
     edited: list[Path] = field(default_factory=list)
 
 
-def captions_for(dataset: Path, part: int, rows: Sequence[Mapping[str, Any]], default: str) -> dict[str, str]:
+def captions_for(
+    captions: SampleCaptions, part: int, rows: Sequence[Mapping[str, Any]], default: str
+) -> dict[str, str]:
     """What the prompts of these ``rows`` of the ledger are made of, by clip id, in an export whose caption is ``default``."""
-    texts = with_given_caption(caption_texts(dataset, part, rows), dataset, part, default)
+    known = captions.read(part, rows)
+    texts = {clip: with_trigger(choose_caption(*each, default), captions.trigger) for clip, each in known.items()}
     return {row["clip_id"]: default for row in rows} | texts
 
 
@@ -65,12 +69,12 @@ def follow_captions(
 
     The caller holds the lease of ``out``, and writes its lists. Raises ``OSError`` and :class:`UserError`.
     """
-    done, parts = Recaptioned(), list(parts)
+    done, parts, known = Recaptioned(), list(parts), SampleCaptions(dataset)
     in_lists = bool(target.loader.lists) or any(out.glob(MUSUBI_LISTS))
     ledgers = read_fragments([ledger_path(dataset, part) for part in parts], ["clip_id", "labels"])
     for part, ledger in zip(parts, ledgers, strict=True):
         fragment, samples = read_fragment(out, part), ledger.to_pylist()
-        captions = captions_for(dataset, part, samples, default)
+        captions = captions_for(known, part, samples, default)
         rows = {row["clip_id"]: row for row in fragment.to_pylist()}
         outdated = [
             row

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pyarrow as pa
 import pyarrow.compute as pc
 from pydantic import Field
 
@@ -37,14 +36,20 @@ from faceloom.errors import UserError
 from faceloom.runtime._runner import unwritable
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._format.people import PEOPLE_NAME
+from faceloom.shards._contents.presence import refuse_lost
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.people_of_samples import has_people
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, kept_out, told_of
 from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import make_folder, read_bytes
 from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import AnyPath, location
 
 RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
@@ -157,13 +162,13 @@ class ExportPlan:
 
 
 def prepare(
-    dataset: Path,
-    out: Path,
+    dataset: AnyPath,
+    out: AnyPath,
     trainer: str,
     frames: Frames | None,
     caption: str,
     fps: int | None = None,
-    pairs: Path | None = None,
+    pairs: AnyPath | None = None,
     where: str | None = None,
     size: str | None = None,
     framing: str | None = None,
@@ -180,6 +185,8 @@ def prepare(
     stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
     With ``voice_references``, each clip comes with its person's voice from another clip.
     """
+    dataset, out = find_dataset(dataset), location(out)
+    pairs = None if pairs is None else location(pairs)
     target = target_of(trainer, fps)
     refuse_unpaired(trainer, target, pairs)
     base = DatasetRecord.load_complete(dataset)
@@ -197,7 +204,7 @@ def prepare(
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
-    references = voice_references or ("reference" in target.parts and (dataset / PEOPLE_NAME).is_file())
+    references = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": references, "voice_references": voice_references})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
@@ -216,6 +223,7 @@ def _planned(
 ) -> ExportPlan:
     config, target, lengths = recorded_config(base.config), record.target, record.lengths
     selection, where, crops = record.selection, record.where, record.crops
+    refuse_lost(dataset)
     record = _continued(dataset, base, out, record)
     if (out / RECORD).is_file() and kept_out(dataset):
         with Lease(lease_path(out), "export"):
@@ -299,32 +307,31 @@ def _chosen(
     dataset: Path, base: DatasetRecord, where: str, out: Path, done: Collection[int]
 ) -> tuple[frozenset[str], ...]:
     """The samples of each part that meet ``where``. In the parts that are ``done``, they must be those of the export."""
-    from faceloom.shards._selecting.where import meeting  # DuckDB is slow to import
+    from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    ledgers = read_fragments([ledger_path(dataset, part) for part in range(base.manifest.blocks)], None)
-    taken_down = kept_out(dataset)
-    kept = [taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept"))) for ledger in ledgers]
-    rows = pa.concat_tables(kept, promote_options="default")
-    meet = frozenset(rows["clip_id"].filter(pa.array(meeting(dataset, base, rows, where))).to_pylist())
+    meet = frozenset(select_ids(SampleTable(dataset, base), where).to_pylist())
     if not meet:
         raise UserError(f"no kept clip meets: {where}")
-    chosen = tuple(meet.intersection(ledger["clip_id"].to_pylist()) for ledger in kept)
+    ledgers = fragments(dataset, ["clip_id"], range(base.manifest.blocks))
+    chosen = tuple(meet.intersection(ledger["clip_id"].to_pylist()) for _, ledger in ledgers)
     if any(set(read_fragment(out, part)["clip_id"].to_pylist()) != chosen[part] for part in done):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
     return chosen
 
 
-def read_record(out: Path) -> ExportRecord:
+def read_record(out: AnyPath) -> ExportRecord:
     """The record of the export ``out``. Raises :class:`UserError` if it is damaged, and ``OSError`` if there is none."""
+    out = location(out)
     return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
 
 
-def follow_takedowns(dataset: Path, out: Path) -> int:
+def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
     """Remove what was taken down from ``dataset`` from its export ``out``, whose lease the caller holds.
 
     Returns the number of clips that went. If some of them must be cut again, the export is left incomplete. Raises
     :class:`UserError` if it cannot be read or changed.
     """
+    dataset, out = location(dataset), location(out)
     base, record = DatasetRecord.load(dataset), read_record(out)
     target, parts = record.target, base.manifest.blocks
 
@@ -346,8 +353,9 @@ def follow_takedowns(dataset: Path, out: Path) -> int:
     return sum(loss.exported for loss in losses)
 
 
-def refuse_unpaired(trainer: str, target: Target, pairs: Path | None) -> None:
+def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None:
     """Raise :class:`UserError` if the model learns from pairs, but none are given."""
+    pairs = None if pairs is None else location(pairs)
     if target.paired and pairs is None:
         raise UserError(
             f"--for {trainer}: this model learns from pairs of videos that show the same motion on different people; "
@@ -437,7 +445,7 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
 
 
 def kept_clips(
-    dataset: Path,
+    dataset: AnyPath,
     part: int,
     caption: str,
     drivers: Drivers | None = None,
@@ -448,12 +456,13 @@ def kept_clips(
 
     No other clip has its ``reference.jpg`` from one that is ``hidden``.
     """
+    dataset = location(dataset)
     (ledger,) = read_fragments([ledger_path(dataset, part)], _COLUMNS)
     taken_down = kept_out(dataset)
     barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
     ledger = ledger.filter(pc.equal(ledger["outcome"], "kept"))
     rows = [row for row in taken_down.without(ledger).to_pylist() if only is None or row["clip_id"] in only]
-    captions = captions_for(dataset, part, rows, caption)
+    captions = captions_for(SampleCaptions(dataset), part, rows, caption)
     references = _references([row for row in rows if row["clip_id"] not in hidden])
     words = own_words(dataset, part, [row["clip_id"] for row in rows])
     turns: Counter[tuple[str, str]] = Counter()

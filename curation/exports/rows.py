@@ -16,6 +16,7 @@ from typing import Any, TextIO
 from faceloom.curation.exports.loaders import AT_START, ON_ROW
 from faceloom.curation.exports.targets import Part, Target
 from faceloom.inputs.delimited import is_text
+from faceloom.storage.location import AnyPath, location
 
 _CHUNK = 1 << 16  # characters
 _SPACE = re.compile(r"[ \t\n\r]*")
@@ -46,8 +47,9 @@ class Row:
     faults: tuple[Fault, ...] = ()
 
 
-def listed(path: Path, target: Target, form: str = "") -> Iterator[Row]:
+def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
     """The rows of a list. Its form is that of its ending, or else ``form``. Raises ``OSError`` if it cannot be read."""
+    path = location(path)
     loader, ending = target.loader, form or path.suffix.lower()
     if ending not in loader.lists:
         yield _of_list(path, f"is no {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
@@ -77,8 +79,9 @@ def listed(path: Path, target: Target, form: str = "") -> Iterator[Row]:
         yield _of_list(path, "has no rows", "list the videos")
 
 
-def beside(folder: Path, target: Target) -> Iterator[Row]:
+def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
     """The videos of a folder, each with the caption from the file beside it, and other files that the trainer would open."""
+    folder = location(folder)
     loader, captions = target.loader, None
     if loader.all_captions and (folder / loader.all_captions).exists():
         try:

@@ -1,6 +1,5 @@
 """The kept samples of a dataset, with what the page shows of each. Row numbers are the same in all that is built on them."""
 
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -10,17 +9,16 @@ import pyarrow.compute as pc
 
 from faceloom._review.doubt import Doubts, statistics_of
 from faceloom.curation._audio.said import TRANSCRIPT
-from faceloom.curation.captions.store import caption_texts, trigger_of
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.exports._given_caption import with_given_caption
+from faceloom.curation.exports._given_caption import choose_caption
 from faceloom.errors import UserError
-from faceloom.shards._format.measures import find_measure, read_values
-from faceloom.shards._format.places import OF_LEDGER, SAMPLES, fragments, samples_in
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.captions import COLUMNS
+from faceloom.shards._format.places import read_samples
 from faceloom.shards.dataset import DatasetRecord
 
 MOST_SAMPLES = 2_000_000
 _WORDS = f"{TRANSCRIPT}_text"
-_READERS = 4
 
 
 @dataclass(frozen=True)
@@ -49,18 +47,17 @@ class Clips:
                 "take a part of it with faceloom shards repack --where"
             )
         config = recorded_config(record.config)
-        names = sorted(statistics_of(config))
-        with ThreadPoolExecutor(_READERS) as pool:
-            parts = list(pool.map(lambda part: _read(dataset, part, names, default), range(record.manifest.blocks)))
-        empty = SAMPLES.empty_table().append_column("caption", pa.nulls(0, pa.string()))
-        rows = pa.concat_tables([empty, *parts], promote_options="permissive").combine_chunks()
-        known = {name: np.asarray(rows[name], np.float64) for name in names if name in rows.column_names}
-        captions, trigger = rows["caption"].combine_chunks().fill_null(default), trigger_of(dataset)
-        if trigger:
-            without = pc.utf8_slice_codeunits(captions, len(f"{trigger}, "))
-            captions = pc.if_else(pc.starts_with(captions, f"{trigger}, "), without, captions)
-        words, doubts = _words(dataset, record, rows), Doubts.of(known, len(rows), config)
-        return cls(config, rows.select(SAMPLES.names), default, trigger, captions, words, doubts)
+        table = SampleTable(dataset, record, reviewed=False)
+        names = sorted({*statistics_of(config), _WORDS}.intersection(table.schema.names))
+        rows = table.read(["clip_id", *COLUMNS, *names], "stored")
+        samples = read_samples(dataset, table.sources.parts)
+        samples = samples.filter(pc.is_in(samples["clip_id"], rows["clip_id"])).combine_chunks()
+        said = zip(*(rows[name].to_pylist() for name in COLUMNS), strict=True)
+        captions = pa.array((choose_caption(text, by, default) if text else default for text, by in said), pa.string())
+        words = rows[_WORDS].combine_chunks() if _WORDS in names else pa.nulls(len(rows), pa.string())
+        known = {name: np.asarray(rows[name], np.float64) for name in names if name != _WORDS}
+        trigger = table.sources.captions.trigger
+        return cls(config, samples, default, trigger, captions, words, Doubts.of(known, len(rows), config))
 
     def row_of(self, clip_id: str) -> int:
         """Raises :class:`UserError` if there is no such sample."""
@@ -71,30 +68,4 @@ class Clips:
 
     def aligned(self, ids: pa.ChunkedArray | pa.Array, values: pa.ChunkedArray | pa.Array) -> pa.Array:
         """For each sample, its one of ``values``, which belong to the clips ``ids``; null if it has none."""
-        return _aligned(self.samples, ids, values)
-
-
-def _read(dataset: Path, part: int, statistics: list[str], default: str) -> pa.Table:
-    ((_, fragment),) = fragments(dataset, [*OF_LEDGER, "labels", _WORDS, *statistics], [part])
-    rows = samples_in(fragment, part)
-    kept = fragment.drop_columns([name for name in OF_LEDGER[1:] if name in fragment.column_names])
-    kept = kept.filter(pc.equal(fragment["outcome"], "kept"))
-    labelled = kept.select(["clip_id", "labels"]).drop_null().to_pylist()
-    texts = with_given_caption(caption_texts(dataset, part, labelled, reviewed=False), dataset, part, default)
-    columns = {name: kept[name] for name in (_WORDS, *statistics) if name in kept.column_names}
-    columns["caption"] = pa.array([texts.get(clip_id) for clip_id in rows["clip_id"].to_pylist()], pa.string())
-    return pa.table([*rows.columns, *columns.values()], [*rows.column_names, *columns])
-
-
-def _words(dataset: Path, record: DatasetRecord, rows: pa.Table) -> pa.Array:
-    if _WORDS in rows.column_names:
-        return rows[_WORDS].combine_chunks()
-    added = find_measure(dataset, TRANSCRIPT)
-    if added is None or added.shortfall(record) or _WORDS not in added.arrow_schema.names:
-        return pa.nulls(len(rows), pa.string())
-    values = read_values(dataset, added)
-    return _aligned(rows, values["clip_id"], values[_WORDS])
-
-
-def _aligned(rows: pa.Table, ids: pa.ChunkedArray | pa.Array, values: pa.ChunkedArray | pa.Array) -> pa.Array:
-    return pa.chunked_array(values.take(pc.index_in(rows["clip_id"], ids))).combine_chunks()
+        return pa.chunked_array(values.take(pc.index_in(self.samples["clip_id"], ids))).combine_chunks()

@@ -1,20 +1,20 @@
 """Any column of the ledger, read when somebody asks for it. They are the columns that ``audit sql`` knows."""
 
+import math
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom._review.clips import Clips
-from faceloom.curation.audit.sql import ask
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._selecting.sample_view import visible_columns
 
-_TEXT = ("VARCHAR", "BOOLEAN")
-_NUMBER = ("DOUBLE", "FLOAT", "INTEGER", "BIGINT")
 _REMEMBERED = 8
-_NAME_QUOTE, _TEXT_QUOTE = '"', "'"
 
 
 class Columns:
@@ -27,8 +27,11 @@ class Columns:
     @cached_property
     def kinds(self) -> dict[str, str]:
         """``text`` or ``number`` by name. Lists are left out."""
-        described = ask(self._dataset, "SELECT column_name, column_type FROM (DESCRIBE ledger)").rows
-        return {name: "text" if kind in _TEXT else "number" for name, kind in described if kind in (*_TEXT, *_NUMBER)}
+        table = SampleTable(self._dataset)
+        fields = (
+            field for field in map(table.schema.field, visible_columns(table)) if not pa.types.is_nested(field.type)
+        )
+        return {field.name: "text" if field.type in (pa.string(), pa.bool_()) else "number" for field in fields}
 
     def listed(self) -> list[dict[str, Any]]:
         """The name of each, with its meaning and unit if it is a statistic."""
@@ -43,22 +46,21 @@ class Columns:
         if name not in self.kinds:
             raise UserError(f"the dataset has no column {name!r}")
         if name not in self._read:
-            sql, kind = ("VARCHAR", pa.string()) if self.kinds[name] == "text" else ("DOUBLE", pa.float64())
-            column = f"CAST({_quoted(name, _NAME_QUOTE)} AS {sql})"
-            rows = ask(self._dataset, f"SELECT clip_id, {column} FROM ledger WHERE outcome = 'kept'").rows  # noqa: S608
-            ids, values = pa.array([row[0] for row in rows], pa.string()), [row[1] for row in rows]
+            rows = SampleTable(self._dataset).read(["clip_id", name], "stored")
+            values = rows[name].cast(pa.string() if self.kinds[name] == "text" else pa.float64(), safe=False)
+            values = pc.if_else(pc.is_null(values, nan_is_null=True), None, values)
             if len(self._read) == _REMEMBERED:
                 del self._read[next(iter(self._read))]
-            self._read[name] = self._clips.aligned(ids, pa.array(values, kind, from_pandas=True))
+            self._read[name] = self._clips.aligned(rows["clip_id"], values)
         return self._read[name]
 
     def of_clip(self, row: int) -> dict[str, Any]:
         """The values that the sample ``row`` has, by column."""
         part, clip_id = (self._clips.samples[name][row].as_py() for name in ("part", "clip_id"))
-        where = f"part = {part:d} AND clip_id = {_quoted(clip_id, _TEXT_QUOTE)}"
-        (found,) = ask(self._dataset, f"SELECT * FROM ledger WHERE {where} LIMIT 1").as_json()  # noqa: S608
-        return {name: value for name, value in sorted(found.items()) if name in self.kinds and value is not None}
-
-
-def _quoted(text: str, mark: str) -> str:
-    return mark + text.replace(mark, 2 * mark) + mark
+        rows = SampleTable(self._dataset).read(sorted(self.kinds), "stored", [part])
+        found = rows.filter(pc.equal(rows["clip_id"], clip_id)).to_pylist()[0]
+        return {
+            name: value
+            for name, value in found.items()
+            if value is not None and (not isinstance(value, float) or math.isfinite(value))
+        }

@@ -21,7 +21,9 @@ from faceloom.curation.audit._marks import take_marks
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import read_holder
+from faceloom.shards._format.card import update_card
 from faceloom.shards._format.decisions import deciding
+from faceloom.shards._format.leases import writing
 from faceloom.shards._people.run import find_people
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import is_remote
@@ -72,9 +74,21 @@ def review(folder: Path, port: int, marks: Sequence[Path], say: Callable[[str], 
         else:
             say(f"note: {read_only}")
         state = State(dataset, export)
+        decided = len(state.decisions)
         asyncio.run(_serve(state, folder.absolute().name, read_only, listener, say))
         if note := note_on(state):
             say(note)
+        if marks or len(state.decisions) != decided:
+            _update_card(dataset, say)
+
+
+def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
+    """The card says how many samples training gets."""
+    try:
+        with writing(dataset, "review", "card"):
+            update_card(dataset)
+    except UserError as error:
+        say(f"note: the card was not updated: {error}")
 
 
 def _listen(port: int) -> socket.socket:

@@ -17,19 +17,16 @@ from faceloom._review.flags import Flags
 from faceloom._review.people import People
 from faceloom._review.rejected import Rejected
 from faceloom.building._takedown import Beside
-from faceloom.curation.captions._trigger import with_trigger
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.runtime.lease import EXPIRY_S
 from faceloom.runtime.lease_file import Holder, lease_path, read_holder
-from faceloom.shards._format.captions import CAPTIONS_FOLDER
+from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, append_decisions, in_force, read_decisions
-from faceloom.shards._format.left_out import FILES, read_left_out
-from faceloom.shards._format.measures import MEASURES_FOLDER
-from faceloom.shards._format.prompts import PROMPTS_NAME
+from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.verdicts import Judge, people_of
 from faceloom.shards._people.run import find_people
-from faceloom.shards.dataset import RECORD_NAME
 
 STATUSES = ("new", "kept", "dropped", "left out")
 NEW, KEPT, DROPPED, LEFT_OUT = range(len(STATUSES))
@@ -75,8 +72,10 @@ class State:
 
     def _read(self) -> None:
         files = {
-            "clips": [self.dataset / name for name in (RECORD_NAME, PROMPTS_NAME, CAPTIONS_FOLDER, MEASURES_FOLDER)],
-            "people": [self.dataset / name for name in FILES if name != DECISIONS_NAME],
+            "clips": [self.dataset / kind.name for kind in KINDS if kind.affects == "samples"],
+            "people": [
+                self.dataset / kind.name for kind in KINDS if kind.affects == "scope" and kind.name != DECISIONS_NAME
+            ],
             "export": [self.export / RECORD, self.export / "outcomes"] if self.export else [],
             "decisions": [self.dataset / DECISIONS_NAME],
         }
@@ -95,7 +94,7 @@ class State:
             exported = Exported.of(self.export, record, clips) if anew or "export" in changed else self.exported
         if anew or "people" in changed:
             people = People(self.dataset, clips)
-            others = read_left_out(self.dataset, [path.name for path in files["people"] if path.exists()])
+            others = SampleTable(self.dataset, reviewed=False).left_out()  # decisions are applied key by key
             self.people = people
             self._others, self._instead = (
                 clips.aligned(others["clip_id"], others[name]) for name in ("reason", "instead")

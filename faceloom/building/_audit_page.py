@@ -18,13 +18,10 @@ from faceloom.curation.exports.outcomes import exported_clips, fragment_path
 from faceloom.curation.exports.plan import read_record
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.shards._format.captions import CAPTIONS_FOLDER
+from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.left_out import FILES
-from faceloom.shards._format.measures import MEASURES_FOLDER
-from faceloom.shards._format.receipts import RECEIPTS_FOLDER
 from faceloom.shards._format.storage import read_bytes
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.dataset import DatasetRecord
 
 
 def export_beside(dataset: Path) -> Export | None:
@@ -66,11 +63,10 @@ def _prompts(export: Path, part: int) -> dict[str, str]:
 
 def _stamp(dataset: Path) -> str:
     """A hash of what the page is made from. The dataset's record stands for its ledger and its shards."""
-    paths = [dataset / name for name in (RECORD_NAME, *FILES)]
-    folders = [dataset / name for name in (CAPTIONS_FOLDER, MEASURES_FOLDER, RECEIPTS_FOLDER)]
+    paths = [dataset / kind.name for kind in KINDS if kind.affects]
     if (export := Beside.of(dataset).export) is not None:
-        folders.append(fragment_path(export, 0).parent)
-    paths += [path for folder in folders if folder.is_dir() for path in folder.rglob("*")]
+        paths.append(fragment_path(export, 0).parent)
+    paths += [path for folder in paths if folder.is_dir() for path in folder.rglob("*")]
     return fingerprint(
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest()],
         export=export and read_record(export).model_dump(mode="json"),

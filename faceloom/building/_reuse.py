@@ -12,12 +12,19 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
+from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import read_decisions
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
+from faceloom.shards._format.relations import RELATIONS_NAME
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes
+from faceloom.shards._format.worse_copies import COPIES_NAME
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
+from faceloom.shards.layers import LAYERS_FOLDER
+from faceloom.shards.schema import ADDED_LAYERS
 from faceloom.storage.location import is_remote
 
 _READ_CLIPS = 4096
@@ -33,7 +40,7 @@ class EarlierBuild:
     @classmethod
     def at(cls, given: Path, new: Path) -> "EarlierBuild":
         """``given`` is the folder of a build, or its dataset. Raises :class:`UserError` if it is neither, or the new one."""
-        dataset = given if RECORD_NAME in file_names(given) else given / "dataset"
+        dataset = find_dataset(given)
         if RECORD_NAME not in file_names(dataset):
             raise UserError(f"--reuse {given}: there is no build; give the --out of an earlier `faceloom build`")
         if _resolved(dataset) == _resolved(new):
@@ -51,6 +58,7 @@ class EarlierBuild:
                 f"--reuse {given}: a takedown from it is not finished; finish it first: "
                 f"faceloom status {shlex.quote(str(dataset))}"
             )
+        refuse_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # a new cut reads neither
         read_decisions(dataset)  # a bad line is refused now, and not after the curation
         return cls(dataset, new)
 
@@ -111,9 +119,27 @@ class EarlierBuild:
             notes.append(f"what was taken down from {self.dataset} stays out of this build{whole}")
         return notes
 
+    def notes_on_left(self) -> list[str]:
+        """What was added to the earlier dataset by commands of its own, and is missing in the new one."""
+        notes = []
+        for kind in (kind for kind in KINDS if kind.reuse == "left" and kind.command):
+            for name in sorted(_entries(self.dataset, kind.name) - _entries(self.new, kind.name)):
+                command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command
+                notes.append(
+                    f"note: {self.dataset / name} is not taken over; `faceloom {command}` makes it for this cut"
+                )
+        return notes
+
     def index(self) -> Earlier:
         """Where the analysis of each clip is."""
         return Earlier.of(self.dataset)
+
+
+def _entries(dataset: Path, name: str) -> set[str]:
+    """The file ``name``, or the layers or measures in that folder."""
+    if (dataset / name).is_file():
+        return {name}
+    return {f"{name}/{entry}" for entry in file_names(dataset / name) if "." not in entry}
 
 
 def _closes(keys: frozenset[str]) -> bool:

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 
 from faceloom.building import _preview
+from faceloom.building._contents import check_contents
 from faceloom.building._copies import find_copies
 from faceloom.building._curating import curate
 from faceloom.building._decisions.steps import bring_decisions
 from faceloom.building._exporting import export
 from faceloom.building._people import sort_people
 from faceloom.building._person.choosing import choose_people
+from faceloom.building._prompts.inheriting import inherit_captions
 from faceloom.building._prompts.view import View
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
@@ -45,11 +47,12 @@ class Build:
         """Do all that is not done yet, and print the summary."""
         setup, request, console = self._setup, self._setup.request, self._setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup))
+        check_contents(request.dataset)
         steps.announce(Step.LIST)
         with setup.listing() as manifest:
             curated = steps.run(Step.CURATE, curate, setup, manifest)
-            decisions = steps.run(Step.DECISIONS, bring_decisions, request.dataset, setup.reused_dataset)
-            setup.say(decisions)  # now, because a run that resumes has nothing left to take over
+            inherited = steps.run(Step.DECISIONS, _inherit, setup)
+            setup.say(inherited)  # now, because a run that resumes has nothing left to take over
             if setup.transcripts is not None:
                 steps.run(Step.TRANSCRIPTS, setup.transcripts.add, setup.config, console, request.address)
             file_notes = steps.run(Step.NEIGHBOURS, _read_neighbours, setup)
@@ -81,6 +84,11 @@ def _list_unasked_steps(setup: Setup) -> list[Step]:
         Step.EXPORT: setup.request.target is not None,
     }
     return [step for step, is_asked in asked.items() if not is_asked]
+
+
+def _inherit(setup: Setup) -> list[str]:
+    lines = bring_decisions(setup.request.dataset, setup.reused_dataset)
+    return [*lines, *inherit_captions(setup.request.dataset, setup.earlier.dataset)] if setup.earlier else lines
 
 
 def _read_neighbours(setup: Setup) -> list[str]:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from faceloom.building._audio_notes import audio_lines
+from faceloom.building._contents import record_contents
 from faceloom.building._copies import Copies
 from faceloom.building._curating import Curated
 from faceloom.building._decisions.steps import count_drops
@@ -21,15 +22,16 @@ from faceloom.host._plural import counted
 
 @dataclass(frozen=True)
 class Totals:
-    """The counts of the whole dataset, and the lines on what reviewers have dropped from it."""
+    """The counts of the whole dataset, and the lines on what training does not get of it."""
 
     result: BuildResult
     drops: Sequence[str]
 
 
 def count_yield(request: Request, exported: Exported) -> Totals:
-    """Count the complete dataset, and bring its card up to date with the review."""
-    return Totals(result_of(request, exported.clips), count_drops(request.dataset))
+    """Count the complete dataset, and bring its inventory and its card up to date."""
+    of_tars = record_contents(request.dataset, exported=request.target is not None)
+    return Totals(result_of(request, exported.clips), [*count_drops(request.dataset), *of_tars])
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,7 @@ class SampleNotes:
     picture: Sequence[str]
     audio: Sequence[str]
     prompts: Sequence[str]
+    not_reused: Sequence[str] = ()
 
 
 def inspect_samples(setup: Setup) -> SampleNotes:
@@ -51,7 +54,8 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     if setup.request.target is None and (marked := samples_with_other_voice(dataset)):
         voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
     picture = [*ungraded_lines(dataset), *drawn_lines(dataset, setup.config)]
-    return SampleNotes(voices, picture, list(audio_lines(dataset)), list(setup.prompts.lines()))
+    not_reused = setup.earlier.notes_on_left() if setup.earlier else []
+    return SampleNotes(voices, picture, list(audio_lines(dataset)), list(setup.prompts.lines()), not_reused)
 
 
 @dataclass(frozen=True)
@@ -79,6 +83,6 @@ def summarise(results: Results, target: str | None, config: CurationConfig) -> l
     people = [*results.people.lines(result.dataset), *results.chosen]
     left_out = [*results.copies.lines(), *results.totals.drops, *notes.other_voices]
     quality = [*notes.picture, *notes.audio]
-    captions = [*results.file_notes, *notes.prompts]
+    captions = [*results.file_notes, *notes.prompts, *notes.not_reused]
     actions = [*results.advice, f"next: {following}"]
     return [*footage, *people, *left_out, *quality, *captions, *results.exported.report, *actions]

@@ -1,5 +1,6 @@
 """``faceloom verify`` and ``faceloom status``: whether a dataset is intact, and how far its run has come."""
 
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -28,11 +29,25 @@ _CLIP = (
 
 
 @commands.command("verify", epilog="Example: faceloom verify talks")
-def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
+def verify(
+    dataset: DatasetFolder,
+    as_json: AsJson = False,
+    forget: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="Check nothing, but accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
+            "of training returns.",
+        ),
+    ] = None,
+) -> None:
     """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference."""
     from faceloom.shards._format.analysis import analysed_parts
     from faceloom.shards.verify import verify as problems_of
 
+    if forget:
+        _forget(dataset, forget)
+        return
     problems = problems_of(dataset)
     if as_json:
         print_json([vars(problem) for problem in problems])
@@ -45,6 +60,17 @@ def verify(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         blocks = len(analysed_parts(dataset))
         also = f", including the stored analysis of {counted(blocks, 'block')}" if blocks else ""
         text_console().print(f"{dataset}: every file is intact{also}", soft_wrap=True)
+
+
+def _forget(dataset: Path, names: list[str]) -> None:
+    from faceloom.shards._contents.presence import forget_lost
+    from faceloom.shards._format.leases import writing
+    from faceloom.shards.dataset import DatasetRecord
+
+    DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
+    with writing(dataset, "verify"):
+        for name in names:
+            typer.echo(f"{name}: forgot {counted(len(forget_lost(dataset, name.rstrip('/'))), 'lost file')}", err=True)
 
 
 @commands.command("status", epilog="Example: faceloom status talks --clips")

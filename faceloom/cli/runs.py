@@ -150,6 +150,7 @@ def _encode(
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.runtime.workers import idle_gpus_note
+    from faceloom.shards._contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.display import next_command, outcome_lines, plan_table, stand_in_note
@@ -164,6 +165,8 @@ def _encode(
         DatasetRecord.load(dataset)  # a wrong path is reported before a download
         fetch_vae(settings.codec)
     prepared = prepare(settings, dataset, layer)
+    if note := SampleTable(dataset, prepared.base).training_note():
+        console.print(f"note: {note}; all are encoded, since that can change", highlight=False, soft_wrap=True)
     if prepared.config.layout != settings.layout:
         told = f"note: layer {layer} was begun with layout={prepared.config.layout}, which still applies to it; for "
         told += f"{settings.layout}, encode a layer with another name: --layer latents-NAME"

@@ -42,6 +42,7 @@ group = typer.Typer(
 @group.command("stats", epilog="Example: faceloom shards stats talks --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Show how many shards, samples and bytes a dataset has, by layer and field."""
+    from faceloom.shards._contents.table import SampleTable
     from faceloom.shards._format.stats import analysis_stats, stats
 
     layers, analysis = stats(dataset), analysis_stats(dataset)
@@ -75,6 +76,8 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
         for name, nbytes in analysis.tables.items():
             table.add_row(f"  {name}", f"{nbytes / 1e6:.1f}")
         console.print(table)
+    if note := SampleTable(dataset).training_note():
+        console.print(f"note: {note}", highlight=False, soft_wrap=True)
 
 
 @group.command("composition", epilog="Example: faceloom shards composition talks --take 20h")
@@ -92,7 +95,7 @@ def shards_composition(
 
     With --where, caps or --take, it shows what `shards repack` would select.
     """
-    from faceloom.shards._format.left_out import read_dropped
+    from faceloom.shards._contents.table import SampleTable
     from faceloom.shards._selecting.choosing import choose
     from faceloom.shards._selecting.composition import choice_lines, composition, composition_lines
     from faceloom.shards._selecting.selection import selection_of
@@ -101,9 +104,9 @@ def shards_composition(
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
-    traits = read_traits(dataset, record)
-    dropped = traits.among(read_dropped(dataset)["clip_id"])
-    shown = allowed = samples_meeting(dataset, record, traits, where) & ~dropped
+    table, traits = SampleTable(dataset, record), read_traits(dataset, record)
+    dropped = traits.among(table.left_out("not_dropped")["clip_id"])
+    shown = allowed = samples_meeting(table, traits, where) & ~dropped
     told: tuple[str, ...] = ()
     if selection is not None:
         shown = choose(traits, selection, allowed)
@@ -111,6 +114,8 @@ def shards_composition(
     made = composition(traits.take(shown), top)
     if dropped.any():
         made["notes"].append(f"not counted: {counted(int(dropped.sum()), 'sample', grouped=True)} dropped in review")
+    if note := table.training_note(traits.clip_id.filter(shown)):
+        made["notes"].append(note)
     if not record.complete:
         made["notes"].append("the dataset is unfinished; these are the samples so far")
     if as_json:
@@ -150,6 +155,14 @@ def shards_repack(
     max_per_source: MaxPerSource = None,
     take: Take = None,
     seed: SelectionSeed = None,
+    scope: Annotated[
+        str,
+        typer.Option(
+            metavar="not_dropped|training",
+            help="With training, the tars are right without Faceloom: only the samples that training gets, with caption "
+            "and person in meta.json, and no embeddings.",
+        ),
+    ] = "not_dropped",
 ) -> None:
     """Copy a dataset with its complete layers into shards of equal size, checking every byte."""
     from faceloom.shards.repack import repack
@@ -165,6 +178,7 @@ def shards_repack(
         max_per_source=max_per_source,
         take=take,
         seed=seed,
+        scope=scope,
     )
     for name in made.left_out:
         typer.echo(f"left out: layer {name}, which is not complete", err=True)

@@ -12,12 +12,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import file_names, parquet_source, write_table
+from faceloom.shards._format.inventory import open_if_there
+from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import part_name
 from faceloom.shards.schema import decode_field, encode_field
-from faceloom.storage.location import is_remote
 
-CAPTIONS_FOLDER = "captions"
+CAPTIONS_FOLDER, PROGRESS_FOLDER = "captions", "captions-in-progress"
+CAPTIONS_REPAIR = "captions"
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
@@ -36,29 +37,41 @@ class Caption(NamedTuple):
 
 
 def write_captions(root: Path, part: int, captions: Mapping[str, Caption]) -> None:
-    """Write the captions of ``part`` by clip id, whole or not at all. Replaces those that it had."""
+    """Write the captions of ``part`` by clip id, whole or not at all. The caller lists it in the inventory."""
     rows = [{"clip_id": clip, "caption": one.text, "caption_from": one.source} for clip, one in captions.items()]
-    write_table(_path(root, part), pa.Table.from_pylist(rows, SCHEMA))
+    write_table(root / captions_file(part), pa.Table.from_pylist(rows, SCHEMA))
 
 
 def read_captions(root: Path, part: int) -> dict[str, Caption]:
-    """The captions of ``part`` by clip id. Raises :class:`UserError` if its file cannot be read."""
-    path = _path(root, part)
-    # A listing for each part would take long where there are many.
-    if not (path.name in file_names(path.parent) if is_remote(root) else path.exists()):
-        return {}
+    """The stored captions of ``part`` by clip id. Raises :class:`UserError` if its file cannot be read."""
+    return find_captions(root, part) or {}
+
+
+def find_captions(root: Path, part: int) -> dict[str, Caption] | None:
+    """Like :func:`read_captions`, but None if the part has no file."""
     try:
-        table = pq.read_table(parquet_source(path))
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(f"{path} cannot be read ({error}); delete it and run `faceloom captions` again") from None
-    columns = (table[name].to_pylist() for name in SCHEMA.names)
+        if (source := open_if_there(root, captions_file(part))) is None:
+            return None
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
+            table = file.read(use_threads=False)
+        columns = [table[name].to_pylist() for name in SCHEMA.names]
+    except (pa.ArrowException, OSError, KeyError, ValueError) as error:
+        raise UserError(
+            f"{root / captions_file(part)} cannot be read ({error}); delete it and run `faceloom captions` again"
+        ) from None
     return {clip: Caption(text, source) for clip, text, source in zip(*columns, strict=True)}
 
 
 def with_caption(meta: bytes, caption: Caption) -> bytes:
     """The member ``meta.json`` with the keys ``caption`` and ``caption_from``."""
-    return encode_field("meta.json", decode_field("meta.json", meta) | dict(zip(COLUMNS, caption, strict=True)))
+    return with_labels(meta, dict(zip(COLUMNS, caption, strict=True)))
 
 
-def _path(root: Path, part: int) -> Path:
-    return root / CAPTIONS_FOLDER / f"{part_name(part)}.parquet"
+def with_labels(meta: bytes, labels: Mapping[str, object]) -> bytes:
+    """The member ``meta.json`` with these further keys."""
+    return encode_field("meta.json", decode_field("meta.json", meta) | labels)
+
+
+def captions_file(part: int) -> str:
+    """The file of ``part``, relative to the dataset."""
+    return f"{CAPTIONS_FOLDER}/{part_name(part)}.parquet"

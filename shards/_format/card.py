@@ -21,8 +21,10 @@ import yaml
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted as in_words
-from faceloom.shards._format.left_out import read_dropped
+from faceloom.shards._format.inventory import find_bytes, has_file
+from faceloom.shards._format.left_out import count_reasons, read_left_out
 from faceloom.shards._format.people import read_people
+from faceloom.shards._format.prompts import PROMPTS_NAME
 from faceloom.shards._format.storage import make_folder, parquet_sources, read_bytes, write_atomic
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
@@ -38,6 +40,7 @@ ADDRESS_LABEL = "downloaded_from"
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
 _MOST_SOURCES = 100
+_DIFFERENCE = "## The tars differ from what training gets\n"
 
 
 def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Table | None = None) -> bool:
@@ -60,6 +63,12 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     # Given the folder of the shards, `datasets` would otherwise load their indexes.
     beside_shards = _replace(root / SHARD_FOLDER / SHARDS_CARD_NAME, _declaration(record, fields, ""), "# {}\n")
     return _replace(root / CARD_NAME, card, "<!-- {} -->\n") and beside_shards
+
+
+def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
+    """Whether the card is wrong about what training gets. Finding that out does not read the ledger."""
+    card, section = find_bytes(root, CARD_NAME) or b"", "\n".join(_training(root, record, left_out))
+    return section.encode() not in card if section else _DIFFERENCE.encode() in card
 
 
 def _replace(path: Path, text: str, comment: str) -> bool:
@@ -126,6 +135,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
+    yield from _training(root, record, read_left_out(root, range(record.manifest.blocks)))
     yield "## Sources and licences\n"
     yield "The licences are as they were given with the footage. A kept clip may have several samples.\n"
     counted = ("clips", "kept", "rejected", "failed", "samples")
@@ -140,7 +150,6 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
         most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
     yield from _people(root, record, people)
-    yield from _review(root, record)
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -209,14 +218,23 @@ def _people(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str
         )
 
 
-def _review(root: Path, record: DatasetRecord) -> Iterator[str]:
-    """How many samples were dropped; nothing if none was."""
-    if dropped := len(read_dropped(root, parts=range(record.manifest.blocks))):
-        yield "## Review\n"
-        yield (
-            f"Dropped in review: {in_words(dropped, 'sample', grouped=True)}, listed by place in `decisions.jsonl`. "
-            "Faceloom's reader leaves them out, but `load_dataset` does not. A repack has only the others.\n"
+def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
+    """How the plain tars differ from what training gets; nothing if they do not."""
+    lines = []
+    if len(left_out):
+        stored = sum(shard.samples for shard in record.shards)
+        lines.append(
+            f"Training gets {stored - len(left_out):,} of {in_words(stored, 'sample', grouped=True)} "
+            f"({count_reasons(left_out)}). `load_dataset` and `webdataset` read them all."
         )
+    if not record.repacked and has_file(root, PROMPTS_NAME):
+        lines.append("Captions and people are stored beside the tars.")
+    if lines:
+        yield _DIFFERENCE
+        yield from lines
+        yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
+    elif record._has_labels:
+        yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
 
 
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:

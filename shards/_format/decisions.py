@@ -19,8 +19,9 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_valida
 
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
+from faceloom.shards._format.inventory import expect_files, find_bytes
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.storage import read_bytes, write_atomic
+from faceloom.shards._format.storage import write_atomic
 
 DECISIONS_NAME = "decisions.jsonl"
 MOST_CHARACTERS = 10_000
@@ -121,13 +122,11 @@ def deciding(root: Path, command: str) -> Lease:
 def read_decisions(root: Path) -> list[Decision]:
     """All decisions about the dataset ``root``, also those that were undone. A line that a kill has cut off is none.
 
-    Raises :class:`UserError` that names a line which cannot be read.
+    Raises :class:`UserError` if the file is lost, or a line cannot be read.
     """
     path = root / DECISIONS_NAME
     try:
-        data = read_bytes(path)
-    except (FileNotFoundError, NotADirectoryError):
-        return []
+        data = find_bytes(root, DECISIONS_NAME) or b""
     except OSError as error:
         raise UserError(f"{path} cannot be read ({error.strerror or error}); fix the permissions") from None
     try:
@@ -140,7 +139,7 @@ def read_decisions(root: Path) -> list[Decision]:
 def _parsed(data: bytes) -> tuple[Decision, ...]:
     """Some callers ask once for each part of a dataset. Raises ``ValueError`` like :func:`_lines`."""
     found: dict[str, Decision] = {}
-    for decision in _lines(data):
+    for decision in filter(None, _lines(data)):
         given = decision.model_fields_set
         if "time" not in given:
             decision = decision.model_copy(update={"time": ""})
@@ -154,12 +153,17 @@ def _parsed(data: bytes) -> tuple[Decision, ...]:
     return tuple(found.values())
 
 
+def is_cut_off(data: bytes) -> bool:
+    """Whether the readable file ``data`` ends within a decision."""
+    return None in _lines(data)
+
+
 def _digest(data: bytes) -> str:
     return hashlib.blake2b(data, digest_size=8).hexdigest()
 
 
-def _lines(data: bytes) -> Iterator[Decision]:
-    """Raises ``ValueError`` that names a line, its fault and the fix."""
+def _lines(data: bytes) -> Iterator[Decision | None]:
+    """None stands for a last line that is cut off. Raises ``ValueError`` that names a line, its fault and the fix."""
     # Windows' editors may have saved it as UTF-16. A power cut may leave zeros at the end.
     if data.strip(b"\0") and not (encoding := json.detect_encoding(data)).startswith("utf-8"):
         data = data.decode(encoding, "replace").encode()
@@ -173,6 +177,7 @@ def _lines(data: bytes) -> Iterator[Decision]:
             first = error.errors()[0]
             is_open = first["type"] == "json_invalid" and "EOF while parsing" in first["msg"]
             if is_open and not written.endswith((b"\n", b"\r")) and line.startswith(b'{"time": '[: len(line)]):
+                yield None
                 return
             if line.decode(errors="replace").encode() != line:
                 raise ValueError(f"line {number}: the text is not in UTF-8; save the file as UTF-8") from None
@@ -196,12 +201,13 @@ def in_force(decisions: Sequence[Decision]) -> list[Decision]:
 
 def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
     """Add ``decisions`` to the file of the local dataset ``root``. They are on disk when this returns. Raises ``OSError``."""
-    path, lines = root / DECISIONS_NAME, b"".join(decision.line() for decision in decisions)
+    path = root / DECISIONS_NAME
     if not _ends_with_a_line(path):
-        write_atomic(path, b"".join(decision.line() for decision in read_decisions(root)) + lines)
+        write_decisions(root, [*read_decisions(root), *decisions])
         return
+    expect_files(root, [DECISIONS_NAME])  # an older version may have begun the file
     with path.open("ab") as file:
-        file.write(lines)
+        file.write(b"".join(decision.line() for decision in decisions))
         file.flush()
         os.fsync(file.fileno())
 
@@ -209,6 +215,7 @@ def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
 def write_decisions(root: Path, decisions: Iterable[Decision]) -> None:
     """Replace the file, whole or not at all."""
     write_atomic(root / DECISIONS_NAME, b"".join(decision.line() for decision in decisions))
+    expect_files(root, [DECISIONS_NAME])
 
 
 def _ends_with_a_line(path: Path) -> bool:

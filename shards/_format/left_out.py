@@ -1,7 +1,6 @@
 """The samples that a dataset has, but that exports and training leave out, each with its reason.
 
-Nothing is stored for this. A new kind of reason adds its file to :data:`FILES`, its words to :data:`REASONS`, and its
-samples to :func:`read_left_out`.
+Nothing is stored for this. Readers get it from the table of samples.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -10,15 +9,12 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.decisions import DECISIONS_NAME
-from faceloom.shards._format.people import PEOPLE_NAME, has_choice, read_people
+from faceloom.shards._format.people import has_choice, read_people
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.verdicts import Verdicts, read_verdicts
-from faceloom.shards._format.worse_copies import COPIES_NAME, left_out, read_copies
+from faceloom.shards._format.worse_copies import left_out, read_copies
 
-FILES = (DECISIONS_NAME, PEOPLE_NAME, COPIES_NAME)
-"""A dataset without any of these leaves nothing out."""
 OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
 DROPPED = "was dropped in review"
 REASONS = (DROPPED, OTHER_PERSON, IS_COPY)
@@ -30,31 +26,26 @@ SCHEMA = pa.schema(
 """``instead`` has the samples that take this one's place. It is null for a sample that is not wanted in any case."""
 
 
-def read_left_out(root: Path, files: Collection[str] = FILES, parts: Sequence[int] | None = None) -> pa.Table:
-    """A row for each such sample of the dataset ``root``, which has at most these ``files``.
+def read_left_out(root: Path, parts: Sequence[int] | None = None, dropped: pa.Table | None = None) -> pa.Table:
+    """A row for each such sample of the dataset ``root``. ``dropped`` is :func:`read_dropped`, if that is known.
 
     A caller that knows all ``parts`` of the dataset spares a listing, which some storages refuse. Raises :class:`UserError`
-    if a table cannot be read.
+    if a file is lost or damaged.
     """
-    others = _not_chosen(root, parts) if PEOPLE_NAME in files else SCHEMA.empty_table()
-    dropped = read_dropped(root, files, parts)
-    others = pa.concat_tables([dropped, _without(others, dropped)])
-    if COPIES_NAME not in files:
-        return others
+    dropped = read_dropped(root, parts) if dropped is None else dropped
+    others = pa.concat_tables([dropped, _without(_not_chosen(root, parts), dropped)])
     copies = despite(_without(_worse_copies(root), others), others["clip_id"].combine_chunks())
     return pa.concat_tables([others, copies])
 
 
-def read_dropped(root: Path, files: Collection[str] = FILES, parts: Sequence[int] | None = None) -> pa.Table:
+def read_dropped(root: Path, parts: Sequence[int] | None = None) -> pa.Table:
     """Those rows of :func:`read_left_out` that a review has caused: the dropped samples, and their worse copies.
 
     A fault in the picture is in the copies, too. So a copy takes the place of a dropped sample only if a reviewer keeps it.
     """
-    if DECISIONS_NAME not in files or not (verdicts := read_verdicts(root, parts)).drops:
+    if not (verdicts := read_verdicts(root, parts)).drops:
         return SCHEMA.empty_table()
     dropped = _unwanted(_take(verdicts, verdicts.drops), DROPPED)
-    if COPIES_NAME not in files:
-        return dropped
     copies = _without(_without(_worse_copies(root), dropped), _take(verdicts, verdicts.kept))
     copies = _without(copies, despite(copies, dropped["clip_id"].combine_chunks()))
     return pa.concat_tables(
@@ -79,6 +70,27 @@ def reasons_of(rows: pa.Table) -> dict[str, str]:
     ids, reasons = rows["clip_id"].to_pylist(), pc.dictionary_encode(rows["reason"].combine_chunks())
     words = reasons.dictionary.to_pylist()  # one string for millions of samples
     return {clip: words[at] for clip, at in zip(ids, reasons.indices.to_pylist(), strict=True)}
+
+
+def dropped_ids(rows: pa.Table) -> set[str]:
+    """The samples among ``rows`` that a reviewer has dropped, without their copies."""
+    return set(rows["clip_id"].filter(pc.equal(rows["reason"], DROPPED)).to_pylist())
+
+
+def group_by_part(rows: pa.Table) -> dict[int, frozenset[str]]:
+    """The clip ids of ``rows``, by part."""
+    parts = rows.group_by("part").aggregate([("clip_id", "list")])
+    return dict(zip(parts["part"].to_pylist(), map(frozenset, parts["clip_id_list"].to_pylist()), strict=True))
+
+
+def count_reasons(rows: pa.Table) -> str:
+    """Such as "2 dropped in review, 1 with a better copy". It names no source and no person."""
+    dropped, others = (
+        pc.sum(pc.ends_with(rows["reason"], each), min_count=0).as_py() for each in (DROPPED, OTHER_PERSON)
+    )
+    counts = {"dropped in review": dropped, "of people who were not chosen": others}
+    counts["with a better copy"] = len(rows) - dropped - others
+    return ", ".join(f"{count:,} {words}" for words, count in counts.items() if count)
 
 
 def _not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:

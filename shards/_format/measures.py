@@ -148,18 +148,6 @@ def mentions(sql: str, columns: Sequence[str]) -> bool:
     return not set(re.findall(r"\w+", sql.lower())).isdisjoint(map(str.lower, columns))
 
 
-def usable_measures(root: Path, base: DatasetRecord, sql: str) -> list[MeasureRecord]:
-    """The records without a shortfall. Raises :class:`UserError` if ``sql`` mentions a column of another one.
-
-    A condition would drop every sample whose value is still missing.
-    """
-    records = read_measures(root)
-    for record in records:
-        if (why := record.shortfall(base)) and mentions(sql, [column.name for column in record.columns]):
-            raise UserError(why)
-    return [record for record in records if not record.shortfall(base)]
-
-
 def read_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None = None) -> pa.Table:
     """The rows of the parts that the record lists: all, or those among ``parts``.
 

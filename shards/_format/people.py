@@ -11,11 +11,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.shards._format.reviewed_people import APPLIED, FOLLOWED, FOUND, is_reviewed
-from faceloom.shards._format.storage import parquet_source, write_table
+from faceloom.shards._format.storage import write_table
 from faceloom.shards._format.tracks import track_of
 
-PEOPLE_NAME = "people.parquet"
+PEOPLE_NAME, PEOPLE_REPAIR = "people.parquet", "people"
 SCHEMA = pa.schema(
     [
         pa.field("lane_id", pa.string(), nullable=False),
@@ -66,12 +67,12 @@ frames seem to show somebody else, as after a missed cut. It is their mean: the 
 
 
 def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it cannot be read."""
+    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     path = root / PEOPLE_NAME
     try:
-        return pq.read_table(parquet_source(path), columns=columns, page_checksum_verification=True)
-    except FileNotFoundError:
-        return SCHEMA.empty_table().select(columns or SCHEMA.names)
+        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR)) is None:
+            return SCHEMA.empty_table().select(columns or SCHEMA.names)
+        return pq.read_table(source, columns=columns, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{path} cannot be read ({error}); delete it, and run: faceloom people {root}") from None
 
@@ -90,6 +91,7 @@ def write_people(root: Path, people: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
     notes = {key: value for key, value in _notes(people).items() if key in (_CHOICE, APPLIED, FOLLOWED)}
     write_table(root / PEOPLE_NAME, people.replace_schema_metadata({**notes, b"base": base}))
+    expect_files(root, [PEOPLE_NAME], chosen=has_choice(people))
 
 
 def has_choice(people: pa.Table) -> bool:

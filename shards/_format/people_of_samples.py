@@ -1,4 +1,4 @@
-"""Reads ``people.parquet`` for the samples of a dataset, and passes it on to the datasets that are made of them."""
+"""Reads ``people.parquet`` for the samples of a dataset."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,14 +8,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.people import PEOPLE_NAME, SCHEMA, read_people, write_people
-from faceloom.shards._format.reviewed_people import REVIEWED, settled
+from faceloom.shards._format.inventory import find_file, has_file
+from faceloom.shards._format.people import PEOPLE_NAME, PEOPLE_REPAIR, SCHEMA, read_people
+from faceloom.shards._format.reviewed_people import REVIEWED
 from faceloom.shards._format.storage import parquet_source
 
 
 def has_people(root: Path) -> bool:
-    """Whether the dataset ``root`` has the table."""
-    return (root / PEOPLE_NAME).is_file()
+    """Whether the dataset ``root`` has the table. Raises :class:`UserError` if it is lost."""
+    return has_file(root, PEOPLE_NAME) or find_file(root, PEOPLE_NAME, PEOPLE_REPAIR) is not None
 
 
 def people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
@@ -23,11 +24,11 @@ def people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
     yield SCHEMA.empty_table().select(columns)
     path = root / PEOPLE_NAME
     try:
-        with pq.ParquetFile(parquet_source(path), pre_buffer=False, page_checksum_verification=True) as file:
+        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR)) is None:
+            return
+        with pq.ParquetFile(source, pre_buffer=False, page_checksum_verification=True) as file:
             for batch in file.iter_batches(columns=columns, use_threads=False):
                 yield pa.Table.from_batches([batch]).select(columns)
-    except FileNotFoundError:
-        return
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{path} cannot be read ({error}); delete it, and run: faceloom people {root}") from None
 
@@ -48,19 +49,3 @@ def reviewed_tracks(root: Path) -> pa.Array:
         return pa.array([], pa.string())
     people = read_people(root, ["track", REVIEWED])
     return people["track"].filter(people[REVIEWED]).drop_null().combine_chunks()
-
-
-def carry_people(source: Path, out: Path, samples: pa.Table, *, all_lanes: bool) -> None:
-    """Give ``out`` the table of ``source``, if there is one. ``samples`` has ``track`` and ``part`` of those in ``out``.
-
-    Lanes without a sample there come along only with ``all_lanes``, and only then can the decisions of reviewers be applied
-    again or undone. A track gets the part of one of its samples.
-    """
-    if not has_people(source):
-        return
-    people = read_people(source)
-    found = samples.take(pc.index_in(people["track"], samples["track"].combine_chunks()))
-    part = pc.coalesce(found["part"].cast(pa.int32()), people["part"])
-    for name, values in (("track", found["track"]), ("part", part)):
-        people = people.set_column(people.schema.get_field_index(name), SCHEMA.field(name), values)
-    write_people(out, people if all_lanes else settled(people).filter(people["track"].is_valid()))

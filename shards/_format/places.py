@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.shards._format.decisions import Place
-from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.storage import parquet_sources, part_tables
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
 
@@ -44,10 +44,16 @@ def read_samples(root: Path, parts: Iterable[int] | None = None) -> pa.Table:
     return pa.concat_tables([SAMPLES.empty_table(), *found]).combine_chunks()
 
 
-def fragments(root: Path, columns: list[str], parts: Iterable[int] | None = None) -> Iterator[tuple[int, pa.Table]]:
+def committed_parts(root: Path) -> list[int]:
+    """The parts that have a fragment of the ledger, from one listing."""
+    return [int(path.stem.removeprefix("part-")) for path in part_tables(root / LEDGER_FOLDER)]
+
+
+def fragments(
+    root: Path, columns: list[str] | None, parts: Iterable[int] | None = None
+) -> Iterator[tuple[int, pa.Table]]:
     """The number of each fragment of the ledger, and those of ``columns`` that it has."""
-    folder = root / LEDGER_FOLDER
-    paths = sorted(folder.glob("part-*.parquet")) if parts is None else [ledger_path(root, part) for part in parts]
+    paths = [ledger_path(root, part) for part in (committed_parts(root) if parts is None else parts)]
     sources = parquet_sources(paths)
     for path in paths:
         try:

@@ -6,8 +6,8 @@ A dataset of ``curate``, or of a build that a released version began, has none.
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.shards._format.inventory import expect_files, find_bytes
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import read_bytes
 
 PROMPTS_NAME = "prompts.json"
 
@@ -28,15 +28,14 @@ def read_prompts(root: Path) -> PromptsRecord | None:
     """The record of the dataset ``root``, if it has one. Raises :class:`UserError` if it cannot be read."""
     path = root / PROMPTS_NAME
     try:
-        data = read_bytes(path)
-    except (FileNotFoundError, NotADirectoryError):
-        return None
+        if (data := find_bytes(root, PROMPTS_NAME)) is None:
+            return None
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror or error}; fix its permissions") from None
     return PromptsRecord.from_bytes(data, path, "delete it, and give `build` its --caption, --trigger and --captioner")
 
 
-def carry_trigger(root: Path, out: Path) -> None:
-    """Give the dataset ``out``, which is made of samples of ``root``, the same trigger."""
-    if (record := read_prompts(root)) is not None and record.trigger:
-        PromptsRecord(trigger=record.trigger).write(out / PROMPTS_NAME)
+def write_prompts(root: Path, record: PromptsRecord) -> None:
+    """Replace the record, whole or not at all."""
+    record.write(root / PROMPTS_NAME)
+    expect_files(root, [PROMPTS_NAME])

@@ -9,6 +9,7 @@ import os
 import unicodedata
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import lru_cache
 from itertools import product
 from pathlib import Path
@@ -20,11 +21,13 @@ import pyarrow as pa
 from pydantic import Field
 
 from faceloom.errors import UserError
+from faceloom.shards._format.inventory import expect_files, find_bytes, read_inventory
 from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
+from faceloom.shards._format.storage import file_names, make_folder, write_atomic
+from faceloom.storage.location import is_remote
 
-RECEIPTS_FOLDER = "takedowns"
+RECEIPTS_FOLDER, RECEIPT_FILES = "takedowns", "[!.]*.json"
 COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track")
 """What a clip is recognised by: columns of the ledger and, but for ``of_clip`` and ``track``, of the manifest."""
 
@@ -145,11 +148,16 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
 
 
 def read_receipts(root: Path) -> list[Receipt]:
-    """The receipts of a dataset, oldest first. Raises :class:`UserError` that names one which cannot be read."""
+    """The receipts of a dataset, oldest first. Raises :class:`UserError` that names a lost or damaged one."""
     folder = root / RECEIPTS_FOLDER
     remedy = "restore it from a backup: without it, what was taken down could come back"
-    names = sorted(name for name in file_names(folder) if name.endswith(".json") and not name.startswith("."))
-    return [Receipt.from_bytes(read_bytes(folder / name), folder / name, remedy) for name in names]
+    files = set(read_inventory(root).under(RECEIPTS_FOLDER))
+    try:
+        files |= {f"{RECEIPTS_FOLDER}/{name}" for name in file_names(folder) if fnmatchcase(name, RECEIPT_FILES)}
+    except PermissionError:
+        if not is_remote(root):  # a reader may not be allowed to list the bucket
+            raise
+    return [Receipt.from_bytes(find_bytes(root, file) or b"", root / file, remedy) for file in sorted(files)]
 
 
 def kept_out(root: Path) -> KeptOut:
@@ -173,6 +181,7 @@ def write_receipt(root: Path, receipt: Receipt) -> None:
     """Add a receipt to those of a dataset."""
     make_folder(root / RECEIPTS_FOLDER)
     write_atomic(root / RECEIPTS_FOLDER / receipt.name, receipt.to_bytes())
+    expect_files(root, [f"{RECEIPTS_FOLDER}/{receipt.name}"])
 
 
 def told_of(roots: Iterable[Path]) -> list[str]:

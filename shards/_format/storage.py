@@ -8,14 +8,15 @@ remote file is uploaded: an object store shows an object only when it has all of
 import errno
 import io
 import os
+import re
 import secrets
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
 from faceloom.errors import UserError
 from faceloom.storage import transfers
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 _SUFFIX = ".faceloom-tmp"
 _CONNECTIONS = 16
 _AHEAD = 64
+_T = TypeVar("_T")
 
 
 def write_atomic(path: Path, data: bytes | Callable[[BinaryIO], object]) -> None:
@@ -112,6 +114,20 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
             some = paths[start : start + _AHEAD]
             read = [pool.submit(copy_context().run, parquet_source, path) for path in some]
             yield from zip(some, (each.result() for each in read), strict=True)
+
+
+def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> list[_T]:
+    """What ``read`` gives for each of ``parts``. If ``root`` is remote, many are read at the same time."""
+    if not is_remote(root):
+        return list(map(read, parts))
+    with ThreadPoolExecutor(_CONNECTIONS) as pool:
+        return [each.result() for each in [pool.submit(copy_context().run, read, part) for part in parts]]
+
+
+def part_tables(folder: Path) -> list[Path]:
+    """The files ``part-NNNNN.parquet`` in ``folder``, by number, from one listing."""
+    names = (path.name for path in folder.glob("part-*.parquet") if re.fullmatch(r"part-\d+\.parquet", path.name))
+    return [folder / name for name in sorted(names, key=lambda name: (len(name), name))]
 
 
 def file_names(folder: Path) -> set[str]:

@@ -13,7 +13,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.captions import Caption, with_caption
+from faceloom.shards._format.captions import Caption, with_caption, with_labels
 from faceloom.shards._format.storage import read_bytes, write_table
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger_path, tar_path
@@ -50,13 +50,14 @@ class StoredLayer:
         numbers: npt.NDArray[np.int64],
         run: str,
         captions: Mapping[str, Caption] = MappingProxyType({}),
+        labels: Mapping[str, Mapping[str, object]] = MappingProxyType({}),
     ) -> tuple[LayerFile, str]:
         """Write the rows ``numbers`` as one part of ``out``: tar, index and ledger fragment.
 
-        ``run``, which the fragment stores, identifies what made the layer. ``captions``, by clip id, go into ``meta.json``.
-        Returns the tar's entry in the record and the fragment's sha256.
+        ``run``, which the fragment stores, identifies what made the layer. ``captions`` and ``labels``, by clip id, go into
+        ``meta.json``. Returns the tar's entry in the record and the fragment's sha256.
         """
-        file = write_layer(out, part, self.name, self._samples(self.with_sample(numbers), captions))
+        file = write_layer(out, part, self.name, self._samples(self.with_sample(numbers), captions, labels))
         return file, self.write_ledger(out, part, numbers, run)
 
     def write_ledger(self, out: Path, part: int, numbers: npt.NDArray[np.int64], run: str) -> str:
@@ -72,7 +73,10 @@ class StoredLayer:
         return hashlib.sha256(read_bytes(path)).hexdigest()
 
     def _samples(
-        self, numbers: npt.NDArray[np.int64], captions: Mapping[str, Caption]
+        self,
+        numbers: npt.NDArray[np.int64],
+        captions: Mapping[str, Caption],
+        labels: Mapping[str, Mapping[str, object]],
     ) -> Iterator[tuple[str, dict[str, bytes]]]:
         # Indexes are read one after the other: a shuffled part can have samples from as many parts as it has samples.
         keys = self.rows["clip_id"].take(pa.array(numbers)).to_pylist()
@@ -90,6 +94,8 @@ class StoredLayer:
             fields = {entry.field: read_field(tar, entry) for entry in entries[key]}
             if key in captions:
                 fields["meta.json"] = with_caption(fields["meta.json"], captions[key])
+            if key in labels:
+                fields["meta.json"] = with_labels(fields["meta.json"], labels[key])
             yield key, fields
 
     def _read_index(self, part: int) -> Sequence[Entry]:

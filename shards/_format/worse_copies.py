@@ -11,9 +11,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import parquet_source, write_table
+from faceloom.shards._format.inventory import expect_files, find_file
+from faceloom.shards._format.storage import write_table
 
-COPIES_NAME = "copies.parquet"
+COPIES_NAME, COPIES_REPAIR = "copies.parquet", "copies"
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),
@@ -29,12 +30,11 @@ SCHEMA = pa.schema(
 
 
 def read_copies(root: Path) -> pa.Table:
-    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it cannot be read."""
+    """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     path = root / COPIES_NAME
     try:
-        return pq.read_table(parquet_source(path), page_checksum_verification=True)
-    except FileNotFoundError:
-        return SCHEMA.empty_table()
+        source = find_file(root, COPIES_NAME, COPIES_REPAIR)
+        return SCHEMA.empty_table() if source is None else pq.read_table(source, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{path} cannot be read ({error}); delete it, and run: faceloom copies {root}") from None
 
@@ -42,6 +42,7 @@ def read_copies(root: Path) -> pa.Table:
 def write_copies(root: Path, copies: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
     write_table(root / COPIES_NAME, copies.replace_schema_metadata({"base": base}))
+    expect_files(root, [COPIES_NAME])
 
 
 def base_of(copies: pa.Table) -> str | None:
@@ -65,13 +66,3 @@ def without(copies: pa.Table, gone: pa.Array) -> pa.Table:
     for name in ("better_source", "better_samples"):
         copies = copies.set_column(SCHEMA.get_field_index(name), SCHEMA.field(name), copies[name].take(rows))
     return copies
-
-
-def carry_over(source: Path, out: Path, samples: pa.Table) -> None:
-    """Give ``out`` the table of ``source``, if there is one. ``samples`` has ``clip_id`` and ``part`` of those in ``out``."""
-    if not len(copies := read_copies(source)):
-        return
-    ids, staying = copies["clip_id"].combine_chunks(), samples["clip_id"].combine_chunks()
-    copies = without(copies, ids.filter(pc.invert(pc.is_in(ids, staying))))
-    parts = samples["part"].take(pc.index_in(copies["clip_id"], staying)).cast(pa.int32())
-    write_copies(out, copies.set_column(SCHEMA.get_field_index("part"), SCHEMA.field("part"), parts))

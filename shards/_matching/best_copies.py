@@ -13,9 +13,10 @@ import numpy as np
 import pyarrow as pa
 import scipy
 
+from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.signatures import LOOKS_PER_S, Signatures, gathered
-from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
+from faceloom.shards._format.worse_copies import COPIES_NAME, SCHEMA, base_of, read_copies, write_copies
 from faceloom.shards._matching.copies import Alignment, find_alignments, holds_in
 from faceloom.shards._matching.ranking import best_first
 from faceloom.shards._matching.tracks import Track, read_tracks
@@ -32,7 +33,13 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
     Nothing is searched unless the dataset has ``copies.keep=best``. A repacked one keeps what it has got from its original.
     Raises :class:`UserError` if the dataset is damaged or in use.
     """
-    record, copies = DatasetRecord.load_complete(root), read_copies(root)
+    record = DatasetRecord.load_complete(root)
+    try:
+        copies = read_copies(root)
+    except LostFile:
+        if record.repacked:
+            raise LostFile.of(root, COPIES_NAME) from None
+        copies = SCHEMA.empty_table()
     if record.config.get("copies", {}).get("keep") != "best" or record.repacked or base_of(copies) == record.checksum:
         return copies
     with writing(root, command, command):

@@ -1,6 +1,7 @@
 """Brings ``people.parquet`` up to date."""
 
 from collections.abc import Collection, Mapping
+from logging import getLogger
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,16 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.decisions import read_decisions
-from faceloom.shards._format.people import SCHEMA, has_choice, read_people, with_columns, write_people
+from faceloom.shards._format.inventory import LostFile, read_inventory
+from faceloom.shards._format.people import (
+    PEOPLE_NAME,
+    SCHEMA,
+    has_choice,
+    read_people,
+    with_choice,
+    with_columns,
+    write_people,
+)
 from faceloom.shards._format.reviewed_people import REVIEWED, SPLIT_OFF, as_found, is_reviewed
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._people.doubts import doubts
@@ -22,6 +32,8 @@ from faceloom.shards._people.lanes import Lanes, read_lanes
 from faceloom.shards._people.reviewing import relinked, reviewed, shows
 from faceloom.shards._people.writing import changing_people
 from faceloom.shards.dataset import DatasetRecord
+
+logger = getLogger("faceloom.shards.people")
 
 LIMITS = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 """Only dlib's is measured. For embeddings of length 1, a distance of 1 is a cosine of 0.5."""
@@ -41,12 +53,14 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     original. The first grouping inherits the ids of the dataset ``reused``. Then the decisions of reviewers are applied.
     Raises :class:`UserError` if the dataset is damaged or in use.
     """
-    record, people = DatasetRecord.load_complete(root), read_people(root)
+    record = DatasetRecord.load_complete(root)
+    people = _read_or_start_over(root, record)
     if not _is_outdated(people, record) and shows(people, read_decisions(root)):
         return people
     del people
     with changing_people(root, command):
-        record, before = DatasetRecord.load_complete(root), read_people(root)
+        record = DatasetRecord.load_complete(root)
+        before = _read_or_start_over(root, record)
         people, base = before, base_of(before) or ""
         if is_outdated := _is_outdated(before, record):
             lanes = read_lanes(root)
@@ -57,6 +71,11 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
                 earlier = pa.concat_tables([earlier, _earlier(read_people(reused))])
             people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
         people = reviewed(people, read_decisions(root))
+        if base_of(before) is None and PEOPLE_NAME in (inventory := read_inventory(root)).files:
+            write_people(root, people)  # the card reads it
+            if inventory.chosen is not False:
+                who = "nobody" if inventory.chosen else "everybody"
+                logger.warning("%s was lost, so %s is chosen now; give `build` any --person again", PEOPLE_NAME, who)
         if is_outdated or not people["person"].equals(before["person"]):
             update_card(root, record, people)  # first, because no run comes back to a table that is up to date
         write_people(root, people, base)
@@ -68,6 +87,17 @@ def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     lanes = read_lanes(root, parts)
     found = grouped(lanes, limit_of(DatasetRecord.load(root).config))
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
+
+
+def _read_or_start_over(root: Path, record: DatasetRecord) -> pa.Table:
+    """If a table with a choice is lost, nobody is chosen in the new one, so that no excluded person returns."""
+    try:
+        return read_people(root)
+    except LostFile:
+        empty = SCHEMA.empty_table()
+        if not _is_outdated(empty, record):  # there are no embeddings to sort
+            raise LostFile.of(root, PEOPLE_NAME) from None
+        return with_choice(empty, pa.array([], pa.string())) if read_inventory(root).chosen else empty
 
 
 def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:

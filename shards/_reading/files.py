@@ -3,14 +3,15 @@
 import hashlib
 import os
 import tempfile
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.finding import DATASET_FOLDER, is_build
-from faceloom.shards._format.left_out import FILES, read_dropped, read_left_out
+from faceloom.shards._format.inventory import INVENTORY_NAME
+from faceloom.shards._format.left_out import group_by_part
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
 from faceloom.shards.cache import ShardCache
@@ -86,22 +87,22 @@ class DatasetFiles:
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
-    def left_out(self, parts: Sequence[int], *, dropped: bool, others: bool) -> dict[int, frozenset[str]]:
+    def left_out(self, *, dropped: bool, others: bool) -> dict[int, frozenset[str]]:
         """By part, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
 
-        ``parts`` are all that the dataset has. Raises :class:`UserError` if a table cannot be read.
+        Raises :class:`UserError` if a file is lost or damaged.
         """
-        remote = "://" in self.root
-        names = [DECISIONS_NAME] if dropped and (not remote or self._has(DECISIONS_NAME)) else []
-        if not (names or others):
+        if not others and not (dropped and self._may_be_reviewed()):
             return {}
-        names += [name for name in FILES if name != DECISIONS_NAME and (not remote or self._has(name))]
-        read = read_left_out if others else read_dropped
-        rows = read(location(self.root) if remote else Path(self.root), names, parts)
-        found: dict[int, set[str]] = {}
-        for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
-            found.setdefault(part, set()).add(clip)
-        return {part: frozenset(clips) for part, clips in found.items()}
+        rows = SampleTable(location(self.root), reviewed=dropped).left_out("training" if others else "not_dropped")
+        return group_by_part(rows)
+
+    def _may_be_reviewed(self) -> bool:
+        """A remote dataset that was never reviewed is read with fsspec alone, also through chained URLs."""
+        if "://" not in self.root or self._has(DECISIONS_NAME):
+            return True
+        system, path = file_system(self.root)
+        return self._has(INVENTORY_NAME) and DECISIONS_NAME.encode() in _fetched(system, f"{path}/{INVENTORY_NAME}")
 
     def load_records(self, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
         """Load the record of the dataset, and those of ``layers`` other than the base.

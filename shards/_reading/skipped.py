@@ -18,8 +18,7 @@ def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, f
     """
     if begun is not None and join.base in begun:
         return {int(part): frozenset(clips.split()) for part, clips in begun[join.base].items()}
-    parts = [part.base.part for part in join.parts]
-    return join.files.left_out(parts, dropped=begun is None, others=leave_out)
+    return join.files.left_out(dropped=begun is None, others=leave_out)
 
 
 def stored(base: str, skipped: Mapping[int, frozenset[str]]) -> Stored:
@@ -30,5 +29,4 @@ def stored(base: str, skipped: Mapping[int, frozenset[str]]) -> Stored:
 def left_out_now(files: DatasetFiles) -> Stored:
     """What a new training run leaves out of a dataset. Raises :class:`UserError` if a file cannot be read."""
     record, _ = files.load_records([])
-    parts = sorted({file.part for file in record.shards})
-    return stored(record.checksum, files.left_out(parts, dropped=True, others=True))
+    return stored(record.checksum, files.left_out(dropped=True, others=True))

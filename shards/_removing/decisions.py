@@ -14,11 +14,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, Place, read_decisions
+from faceloom.shards._format.inventory import find_file
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import SAMPLES, Places, Rows, fragments, place_of
 from faceloom.shards._format.receipts import KeptOut, key_of
 from faceloom.shards._format.reviewed_people import as_found
-from faceloom.shards._format.storage import file_names
 from faceloom.shards._format.tracks import TAKEN_DOWN, without_tracks
 from faceloom.shards._removing.lanes import Lane, LostLanes
 from faceloom.shards._removing.sorted_people import People
@@ -50,7 +50,7 @@ def decisions_left(
     Both tables have ``part``. ``taken_down`` has the keys of this takedown and of earlier ones, and ``names`` are those of
     its people. None if the dataset was never reviewed. Raises :class:`UserError` if a file cannot be read.
     """
-    if DECISIONS_NAME not in file_names(root):
+    if find_file(root, DECISIONS_NAME) is None:
         return None
     before, lost = read_decisions(root), LostLanes(rows, lanes)
     losing = {*_sources(rows), *((lane.dataset, lane.source_key) for lane in lanes)}

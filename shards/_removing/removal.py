@@ -1,12 +1,9 @@
 """Removes clips from one dataset: from its ledger, its shards, all its layers and whatever else lies beside them."""
 
-import json
-import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO
 
 import numpy as np
 import pyarrow as pa
@@ -14,28 +11,29 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._contents.erasing import Loss, erase_rows, read_suspect_table
+from faceloom.shards._contents.kinds import KINDS, find_kind
 from faceloom.shards._format.captions import CAPTIONS_FOLDER
 from faceloom.shards._format.decisions import write_decisions
-from faceloom.shards._format.measures import remove_rows
+from faceloom.shards._format.inventory import forget_files, read_inventory, write_inventory
 from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
 from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
 from faceloom.shards._format.reviewed_people import as_found
-from faceloom.shards._format.signatures import SIGNATURE_FOLDER
 from faceloom.shards._format.storage import (
     file_names,
     files_below,
     make_folder,
     parquet_source,
     parquet_sources,
+    part_tables,
     remove_folder,
     remove_temporaries,
-    write_atomic,
     write_table,
 )
 from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
-from faceloom.shards._format.tracks import track_of, without_tracks
-from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
+from faceloom.shards._format.tracks import without_tracks
+from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
 from faceloom.shards._removing.decisions import DecisionsLeft
 from faceloom.shards._removing.lanes import Lane, LostLanes
@@ -54,12 +52,6 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
 from faceloom.shards.relations import RELATIONS_NAME, find_relations
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage.location import is_remote
-
-_TELEMETRY = "telemetry"
-_OF_BLOCK = (SHARD_FOLDER, LEDGER_FOLDER, SIGNATURE_FOLDER, CAPTIONS_FOLDER, _TELEMETRY)
-"""Folders whose files are void if their block is not committed."""
-_TABLE = re.compile(r"part-\d+\.parquet")
 
 
 def remove_clips(
@@ -89,24 +81,25 @@ def remove_analysed(root: Path, analysed: ByBlock, receipt: Receipt, reviewed: D
     """Like :func:`remove_clips`, for a dataset that loses only some analysis or decisions. Its record stays as it is."""
     record = DatasetRecord.load(root)
     with _explained(root):
-        prepare_without(root, root / NEXT_FOLDER, analysed)
+        prepared = _prepare(root)
+        prepare_without(root, prepared, analysed)
         if reviewed is not None and reviewed.count:
-            _write_reviewed(root, reviewed, base_of(read_people(root, ["person"])) or "")
+            write_decisions(prepared, reviewed.decisions)
+            if not reviewed.people.equals(before := read_people(root), check_metadata=True):
+                write_people(prepared, reviewed.people, base_of(before) or "")
         return _replace(root, record, record, receipt)
 
 
-def _write_reviewed(root: Path, reviewed: DecisionsLeft, base: str) -> None:
-    """Prepare the decisions and the people. The file is written anew in any case, for a kill may have left half a line."""
-    make_folder(root / NEXT_FOLDER)
-    write_decisions(root / NEXT_FOLDER, reviewed.decisions)
-    if not reviewed.people.equals(read_people(root), check_metadata=True):
-        write_people(root / NEXT_FOLDER, reviewed.people, base)
+def _prepare(root: Path) -> Path:
+    """The folder for the new files. It begins with the inventory, to which their writers add."""
+    make_folder(prepared := root / NEXT_FOLDER)
+    write_inventory(prepared, read_inventory(root))
+    return prepared
 
 
 def _replace(root: Path, record: DatasetRecord, new: DatasetRecord, receipt: Receipt) -> Receipt:
     """Put the prepared files in place, with the ``new`` record and the receipt. Returns the receipt, which lists them."""
     prepared = root / NEXT_FOLDER
-    make_folder(prepared)
     new.save(prepared)
     names = ("/".join(path.parts[len(prepared.parts) :]) for path in files_below(prepared))
     receipt = receipt.model_copy(update={"files": tuple(sorted(names))})
@@ -142,10 +135,10 @@ def remove_strays(root: Path) -> None:
     _remove_uncommitted(root)
     with _explained(root):
         remove_untrusted(root)
-    for name in filter(_TABLE.fullmatch, file_names(root / CAPTIONS_FOLDER) & file_names(root / LEDGER_FOLDER)):
-        path = root / CAPTIONS_FOLDER / name
-        clips = pq.read_table(parquet_source(root / LEDGER_FOLDER / name), columns=["clip_id"])["clip_id"]
-        table = _read_table(path, parquet_source(path))
+    fragments = file_names(root / LEDGER_FOLDER)
+    for path in (path for path in part_tables(root / CAPTIONS_FOLDER) if path.name in fragments):
+        clips = pq.read_table(parquet_source(root / LEDGER_FOLDER / path.name), columns=["clip_id"])["clip_id"]
+        table = read_suspect_table(path, parquet_source(path))
         left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
         if len(left) < len(table):
             write_table(path, left)
@@ -161,15 +154,6 @@ def rename_groups(root: Path, gone: Collection[str]) -> None:
     if names != before:
         place = table.schema.get_field_index("person_group")
         write_table(root / RELATIONS_NAME, table.set_column(place, table.schema.field(place), pa.array(names)))
-
-
-def _read_table(path: Path, source: Path | BinaryIO) -> pa.Table:
-    try:
-        return pq.read_table(source)
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(
-            f"{path} cannot be read ({error}), and may hold what is taken down; delete it, then run the same command again"
-        ) from None
 
 
 @dataclass
@@ -193,14 +177,12 @@ class _Removal:
     """The removal of some rows from one dataset."""
 
     def __init__(self, root: Path, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
-        self._root, self._next = root, root / NEXT_FOLDER
+        self._root, self._next = root, _prepare(root)
         self._rows, self._lost = rows, LostLanes(rows, lanes, doubtful)
         self._clips = clips_by_block(rows)
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)
         self._gone = rows["clip_id"].combine_chunks()
-        # Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row.
-        self._with_clips = pa.concat_arrays([self._gone, track_of(rows)])
         self._heirs: dict[int, int] = {}
         """By part: how many clips lose their own row, and stay."""
         self._record = DatasetRecord.load(root)
@@ -236,15 +218,7 @@ class _Removal:
             continues = (*self._in_work.continues, new.checksum)
             update = {"manifest": self._summary(self._in_work.manifest), "continues": continues}
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
-        self._write_relations(new)
-        self._write_copies(new)
-        if reviewed is None:
-            self._write_people()
-        else:
-            _write_reviewed(self._root, reviewed, "")
-        self._write_beside()
-        remove_rows(self._root, self._next, self._gone)
-        self._write_logs()
+        self._write_beside(new, reviewed)
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
         prepare_without(self._root, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
@@ -298,75 +272,15 @@ class _Removal:
             left.update(table["licence"].filter(stay).unique().to_pylist())
         return tuple(licence for licence in record.licences if licence in left)
 
-    def _write_relations(self, new: DatasetRecord) -> None:
-        """Prepare the copies and people without the removed clips. They are as valid as they were."""
-        path = self._root / RELATIONS_NAME
-        if not _exists(path):
-            return
-        table = pq.read_table(parquet_source(path))
-        metadata = dict(table.schema.metadata or {})
-        if metadata.get(b"base", b"").decode() == self._record.checksum:
-            metadata[b"base"] = new.checksum.encode()
-        table = table.filter(pc.invert(pc.is_in(table["clip_id"], self._with_clips)))
-        place = table.schema.get_field_index("copy_of")
-        best = pc.if_else(pc.is_in(table["copy_of"], self._with_clips), None, table["copy_of"])
-        table = table.set_column(place, table.schema.field(place), best.cast(pa.string()))
-        write_table(self._next / RELATIONS_NAME, table.replace_schema_metadata(metadata))
-
-    def _write_copies(self, new: DatasetRecord) -> None:
-        """Prepare the table of worse copies. If only some copies of some footage go, the next build chooses again."""
-        before = read_copies(self._root)
-        if (base := base_of(before)) is None:
-            return
-        after = without(before, self._gone)
-        lost = before["footage"].filter(pc.is_in(before["clip_id"], self._gone)).unique()
-        untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
-        valid = base == self._record.checksum and after.equals(untouched)
-        write_copies(self._next, after, new.checksum if valid else "")
-
-    def _write_people(self) -> None:
-        """Prepare ``people.parquet`` without the lost lanes. Everybody else keeps their id."""
-        before = read_people(self._root)
-        if not (after := self._lost.people_left(as_found(before))).equals(before):
-            write_people(self._next, after)
-
-    def _write_beside(self) -> None:
-        """Prepare every table ``FOLDER/part-NNNNN.parquet`` that has a ``clip_id``, such as captions, without these clips."""
-        for name in sorted(file_names(self._root) - {LEDGER_FOLDER, SHARD_FOLDER}):
-            folder = self._root / name
-            tables = sorted(path for path in folder.glob("part-*.parquet") if _TABLE.fullmatch(path.name))
-            if tables:
-                remove_temporaries(folder)
-            for path, source in parquet_sources(tables):
-                table = _read_table(path, source)
-                if "clip_id" not in table.column_names:
-                    continue
-                gone = pc.is_in(table["clip_id"].cast(pa.string()), self._with_clips)
-                if pc.any(gone).as_py():
-                    write_table(self._next / folder.name / path.name, table.filter(pc.invert(gone)))
-
-    def _write_logs(self) -> None:
-        """Prepare the logs of runs without the lines that name these clips or their sources."""
-        if is_remote(self._root):  # there are none
-            return
-        clips, sources = (set(self._rows[name].to_pylist()) for name in ("clip_id", "source_key"))
-        paths = [path for path in set(self._rows["path"].to_pylist()) if path]
-        for path in sorted((self._root / _TELEMETRY).glob("*.jsonl*")):
-            lines = path.read_text("utf-8", errors="replace").splitlines(keepends=True)
-            left = [line for line in lines if not _names_any(line, clips, sources, paths)]
-            if len(left) < len(lines):
-                make_folder(self._next / path.parent.name)
-                write_atomic(self._next / path.parent.name / path.name, "".join(left).encode())
-
-
-def _names_any(line: str, clips: set[str], sources: set[str], paths: Sequence[str]) -> bool:
-    try:
-        told = json.loads(line)
-    except ValueError:
-        told = {}
-    if isinstance(told, dict) and (told.get("clip_id") in clips or told.get("clip") in sources):
-        return True
-    return any(path in line for path in paths)
+    def _write_beside(self, new: DatasetRecord, reviewed: DecisionsLeft | None) -> None:
+        """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
+        people = self._lost.people_left(as_found(read_people(self._root))) if reviewed is None else reviewed.people
+        decisions = None if reviewed is None else reviewed.decisions
+        loss = Loss(self._root, self._next, self._rows, self._record.checksum, new.checksum, people, decisions)
+        for name in sorted(file_names(self._root)):
+            erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown
+            if callable(erase):
+                erase(loss, name)
 
 
 def _remove_uncommitted(root: Path) -> None:
@@ -378,7 +292,7 @@ def _remove_uncommitted(root: Path) -> None:
         for layer, folder in layers.items()
     }
     unfinished = not DatasetRecord.load(root).in_work(root).complete
-    folders = {*_OF_BLOCK} & file_names(root)
+    folders = {kind.name for kind in KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
         remove_temporaries(folder)
         for name in file_names(folder):
@@ -387,6 +301,7 @@ def _remove_uncommitted(root: Path) -> None:
             layer = rest.rpartition(".")[0] if folder.name == SHARD_FOLDER else BASE_LAYER
             at_stake = folder.name == SHARD_FOLDER or unfinished
             if at_stake and part.startswith("part-") and part not in committed.get(layer, {part}):
+                forget_files(root, [f"{folder.name}/{name}"])
                 (folder / name).unlink()
 
 

@@ -9,16 +9,15 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format import receipts
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format import places, receipts
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_part
 from faceloom.shards._format.people import COLUMNS as PEOPLE_COLUMNS
 from faceloom.shards._format.people import read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people, reviewed_tracks
-from faceloom.shards._format.storage import parquet_sources
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import find_relations, related
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 
@@ -117,17 +116,13 @@ def read_traits(root: Path, record: DatasetRecord) -> Traits:
     return traits_of(root, record, ledger_fragments(root, columns))
 
 
-def samples_meeting(root: Path, record: DatasetRecord, traits: Traits, where: str | None) -> npt.NDArray[np.bool_]:
+def samples_meeting(table: SampleTable, traits: Traits, where: str | None) -> npt.NDArray[np.bool_]:
     """Which samples meet the condition, if there is one. Raises :class:`UserError` if it is not valid, or if none does."""
     if where is None:
         return np.ones(len(traits), bool)
-    from faceloom.shards._selecting.where import meeting  # DuckDB is slow to import
+    from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    meet = np.zeros(len(traits), bool)
-    if len(traits):
-        kept = (ledger.filter(pc.equal(ledger["outcome"], "kept")) for ledger in ledger_fragments(root))
-        rows = pa.concat_tables(kept, promote_options="default")
-        meet = traits.among(rows["clip_id"].filter(pa.array(meeting(root, record, rows, where))))
+    meet = traits.among(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
     if not meet.any():
         raise UserError(f"no kept clip meets: {where}")
     return meet
@@ -135,12 +130,7 @@ def samples_meeting(root: Path, record: DatasetRecord, traits: Traits, where: st
 
 def ledger_fragments(root: Path, columns: list[str] | None = None) -> Iterable[pa.Table]:
     """The fragments of the ledger, with those of ``columns`` that they have."""
-    for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
-        try:
-            with pq.ParquetFile(source) as file:
-                yield file.read(columns=columns, use_threads=False)
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
+    return (rows for _, rows in places.fragments(root, columns))
 
 
 def traits_of(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) -> Traits:

@@ -9,6 +9,7 @@ import pytest
 from faceloom.building._decisions.steps import bring_decisions, count_drops
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.shards._contents.presence import forget_lost
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, deciding, read_decisions, write_decisions
 from faceloom.shards._format.people import PEOPLE_NAME
@@ -48,7 +49,7 @@ def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, n
     assert bring_decisions(new, old) == [f"took over 1 decision from {old}"]
     assert (dropped_times(new), files(old)) == ([("a", 5), ("a", 9)], before)
     assert "leave out 2 samples dropped in review" in count_drops(new)[0]
-    assert "Dropped in review: 2 samples" in (new / "README.md").read_text()
+    assert "(2 dropped in review)" in (new / "README.md").read_text()
     undone = undo(new, drop)
     with deciding(new, "review"):
         assert bring_decisions(new, old) == []
@@ -97,6 +98,7 @@ def test_a_dropped_person_stays_dropped_in_added_footage_and_without_the_videos_
     bring_decisions(new, old)
     assert dropped_times(new) == [("f", 0), ("g", 0)]
     (new / PEOPLE_NAME).unlink()
+    forget_lost(new, PEOPLE_NAME)
     assert "this build does not tell people apart" in count_drops(new)[1]
 
 

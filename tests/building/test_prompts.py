@@ -20,7 +20,6 @@ from faceloom.building._prompts.view import View
 from faceloom.building._prompts.voice import voice_in
 from faceloom.building._request import Request
 from faceloom.curation._audio.said import Transcript
-from faceloom.curation.captions._trigger import with_trigger
 from faceloom.curation.captions.store import caption_texts, read_captions, trigger_of
 from faceloom.curation.exports.plan import kept_clips
 from faceloom.curation.exports.targets import CAPTION
@@ -30,6 +29,7 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise
 from faceloom.shards._format.analysis import write_analysis
+from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video

@@ -40,11 +40,6 @@ PLUMBING = {
     "faceloom/weights/downloads.py",
 }
 """These get their paths from Faceloom, already converted, and some get one for each row or file."""
-PENDING = {
-    *("curation/audit/sql.py", "curation/audit/views.py", "curation/exports/plan.py", "curation/exports/rows.py"),
-    *("curation/captions/run.py", "curation/captions/sources.py", "curation/captions/store.py"),
-    *("shards/relations.py", "shards/repack.py", "shards/verify.py"),
-}
 
 
 def find_path_only(body):
@@ -64,7 +59,7 @@ def find_path_only(body):
 def test_no_public_signature_takes_only_a_path():
     files = {path.relative_to(ROOT).as_posix() for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
     public = {file for file in files if not re.search("/_(?!_init__)|^faceloom/cli/", file)}
-    found = {file: [*find_path_only(ast.parse((ROOT / file).read_bytes()).body)] for file in public - PENDING}
+    found = {file: [*find_path_only(ast.parse((ROOT / file).read_bytes()).body)] for file in public}
     assert all(found.pop(file) for file in PLUMBING)
     assert {file: names for file, names in found.items() if names} == {}, "take AnyPath, and convert it with location"
 

@@ -12,6 +12,7 @@ from faceloom.curation.audit.apply import apply
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
 from faceloom.errors import UserError
+from faceloom.shards._contents.presence import forget_lost
 from faceloom.shards._format.people import PEOPLE_NAME, read_people
 from faceloom.shards._format.signatures import write_signatures
 from faceloom.shards._people.run import find_people
@@ -62,6 +63,7 @@ def test_sql_and_where_have_the_person_of_each_sample(panel, tmp_path):
     assert people(tmp_path / "two") == {"bo": 2, "cy": 1}
 
     (panel / PEOPLE_NAME).unlink()
+    forget_lost(panel, PEOPLE_NAME)
     assert "person" not in ask(panel, "SELECT * FROM ledger").columns
     for ask_for_them in (lambda: people(panel), lambda: repack(panel, tmp_path / "no", 9, where="person = 'bo'")):
         with pytest.raises(UserError, match="run: faceloom people"):

@@ -10,10 +10,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench.composition import skewed_ledger, write
-from faceloom.curation._stretches import STRETCHES
 from faceloom.curation.adding._columns.table import join_table
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
+from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.selection import selection_of
 from faceloom.shards._selecting.traits import read_traits, traits_of

@@ -10,6 +10,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.archives import unpack
 from tests.shards.conftest import build_dataset
 from tests.shards.layered import add_latents
 
@@ -40,6 +41,20 @@ with Loader([dataset], plan, global_batch=2, rank=0, world=1, consumed=0) as loa
     batch = next(iter(loader))
     assert len(batch["latents/video_moments.safetensors"]) == 2
     assert resume(loader.state(), plan) == 2
+
+import faceloom
+from faceloom.errors import UserError
+
+talks = faceloom.open(sys.argv[3])
+assert talks.samples()["prompt"].to_pylist() == [talks.sample()["meta.json"]["prompt"]] == ["zxq, a man in a car"]
+assert "1 dropped in review" in talks._repr_html_()
+with talks.loader(["meta.json"], 1) as loader:
+    assert next(loader)["meta.json"][0]["caption"] == "a man in a car"
+for package, call in {"duckdb": lambda: talks.samples(where="true"), "webdataset": talks.webdataset}.items():
+    try:
+        sys.exit(f"{package} is there: {call()}")
+    except UserError as error:
+        assert f"pip install {package}" in str(error)
 """
 
 
@@ -70,6 +85,7 @@ def with_dependencies(packages: set[str]) -> set[str]:
 
 def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
     dataset = add_latents(build_dataset(tmp_path / "dataset"))
+    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
     installed = with_dependencies(named_in_docs())
     absent = [
         module
@@ -78,7 +94,7 @@ def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
     ]
     assert {"cv2", "ray", "av", "typer"} <= set(absent)
     read = subprocess.run(
-        [sys.executable, "-c", PROGRAM, dataset, json.dumps(absent)],
+        [sys.executable, "-c", PROGRAM, dataset, json.dumps(absent), tmp_path / "reviewed"],
         cwd=ROOT,
         capture_output=True,
         text=True,

@@ -18,6 +18,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
+from faceloom.shards._contents import erasing
 from faceloom.shards._format import replacing
 from faceloom.shards._format.receipts import kept_out, read_receipts
 from faceloom.shards._format.stats import analysis_stats
@@ -226,7 +227,7 @@ def _dying(step: int, work: Callable[[], Any]) -> bool:
         from faceloom.shards._format import analysis, record, stored_layer
 
         writers = (
-            (removal, "write_atomic"),
+            (erasing, "write_atomic"),
             (record, "write_atomic"),
             (analysis, "write_atomic"),
             (stored_layer, "write_table"),

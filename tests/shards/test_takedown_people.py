@@ -14,6 +14,7 @@ from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.shards._contents.presence import forget_lost
 from faceloom.shards._format.analysis import BlockAnalysis, table_path, write_analysis
 from faceloom.shards._format.people import PEOPLE_NAME, read_people, write_people
 from faceloom.shards._format.receipts import kept_out
@@ -230,6 +231,7 @@ def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path
     with pytest.raises(UserError, match="has faces that were taken down; remove them first"):
         write_page(root, tmp_path / "audit.html")
     (backup / PEOPLE_NAME).unlink()
+    forget_lost(backup, PEOPLE_NAME)
     take([root, backup], Request())
     for each in (root, backup):
         assert (embedded(each), taken_down(each), verify(each)) == ({("beside.mp4", 0, 0)}, {("beside.mp4", 0, 1)}, [])

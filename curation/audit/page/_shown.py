@@ -10,8 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._batches import PART
-from faceloom.shards._format.decisions import DECISIONS_NAME
-from faceloom.shards._format.left_out import read_left_out
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import dropped_ids
 
 
 @dataclass(frozen=True)
@@ -26,7 +26,7 @@ class Shown:
     """Learns that from the batches of the ledger of ``dataset``. ``dropped`` has the ids of the dropped samples."""
 
     def __init__(self, dataset: Path, export: Export | None) -> None:
-        self.dropped: set[str] = set(read_left_out(dataset, [DECISIONS_NAME])["clip_id"].to_pylist())
+        self.dropped: set[str] = dropped_ids(SampleTable(dataset).left_out("not_dropped"))
         self._export = export
         self._staying: list[npt.NDArray[np.bool_]] = []
         self._exported: list[npt.NDArray[np.bool_]] = []

@@ -22,7 +22,7 @@ from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers
 from faceloom.curation.exports._references.samples import Chosen, is_chosen, kept_samples
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.manifest.clips import Clip
-from faceloom.shards._format.left_out import read_left_out
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.worse_copies import read_copies
 
@@ -48,7 +48,7 @@ class Chooser:
         self._starts = np.cumsum([0, *map(len, tables)])
         self._samples = samples = pa.concat_tables(tables).combine_chunks()
         self._places = places = places_of(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
-        self._usable = is_chosen(samples, chosen, read_left_out(dataset)["clip_id"])
+        self._usable = is_chosen(samples, chosen, SampleTable(dataset).left_out()["clip_id"])
         elsewhere = "reference" in target.parts and not target.pose_on_reference
         self._images = _Pool.of(places, self._usable & elsewhere, _looks(samples))
         speech_s = np.zeros(len(samples))

@@ -59,12 +59,15 @@ class Renaming:
             update={"places": self.places(decision.places), "others": self.places(decision.others)}
         )
 
+    def names(self, source: Source) -> list[Source]:
+        """All names that the video of ``source`` has now."""
+        return self._names.get(source, [source])
+
     def places(self, places: tuple[Place, ...]) -> tuple[Place, ...]:
         """The same for ``places``."""
         found = []
         for place in places:
-            own = place.dataset, place.source
-            names = self._names.get(own, [own])
+            names = self.names((place.dataset, place.source))
             named = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
             # A list of clips may give one file many names, each for another span.
             found += [each for each in named if each == place or len(self._samples.at(each))] or named[:1]

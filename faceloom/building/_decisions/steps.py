@@ -7,17 +7,14 @@ from faceloom.building._decisions.inheriting import merged, to_inherit
 from faceloom.building._decisions.sources import Renaming
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.card import update_card
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import (
-    DECISIONS_NAME,
     Decision,
     deciding,
     in_force,
     read_decisions,
     write_decisions,
 )
-from faceloom.shards._format.leases import writing
-from faceloom.shards._format.left_out import read_dropped
 from faceloom.shards._format.people_of_samples import has_people
 
 
@@ -59,13 +56,9 @@ def _follow_renamed(dataset: Path) -> list[str]:
 
 
 def count_drops(dataset: Path) -> list[str]:
-    """Bring the card of ``dataset`` up to date with its review. Returns lines that tell of the drops."""
-    if not (dataset / DECISIONS_NAME).is_file():
-        return []
-    with writing(dataset, "build", "build"):
-        update_card(dataset)
+    """Lines that tell of the drops in ``dataset``."""
     lines = []
-    if dropped := len(read_dropped(dataset)):
+    if dropped := len(SampleTable(dataset).left_out("not_dropped")):
         lines.append(
             f"note: exports and training leave out {counted(dropped, 'sample', grouped=True)} dropped in review; "
             f"to see them: faceloom review {shlex.quote(str(dataset))}"

@@ -13,7 +13,8 @@ from faceloom.curation.captions.sources import Sample
 from faceloom.curation.captions.store import Caption, read_captions, write_captions
 from faceloom.errors import UserError
 from faceloom.inputs._plain_text import one_line
-from faceloom.shards._format.left_out import read_left_out, unwanted
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import unwanted
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
@@ -34,7 +35,7 @@ class Asking:
         self._root, self._view, self._again = root, view, again
         self.blocks = DatasetRecord.load_complete(root).manifest.blocks
         self.open: dict[int, dict[str, Caption]] = {}
-        self._unwanted = set(unwanted(read_left_out(root)).to_pylist())
+        self._unwanted = set(unwanted(SampleTable(root).left_out()).to_pylist())
         self._answers: dict[str, str | None] = {}
         self._in_a_row = 0
 

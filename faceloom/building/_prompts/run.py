@@ -18,8 +18,9 @@ from faceloom.curation.captions.store import read_captions, write_captions
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.inputs._plain_text import one_line
+from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.prompts import PROMPTS_NAME, PromptsRecord, read_prompts
+from faceloom.shards._format.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
@@ -39,7 +40,9 @@ class Prompts:
     def __init__(self, request: Request, reused: Path | None, *, new: bool) -> None:
         self._request, self._root = request, request.dataset
         given = {name: _text(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None}
-        before, self._left_behind = read_prompts(self._root), None
+        # Options replace a lost record.
+        before = read_prompts(self._root) if not given or has_file(self._root, PROMPTS_NAME) else None
+        self._left_behind = None
         if before is None and new and reused is not None and (theirs := read_prompts(reused)) is not None:
             # Frames and a key go only to an address that the user has named for this build.
             self._left_behind = None if "captioner" in given else theirs.captioner
@@ -104,8 +107,8 @@ class Prompts:
 
     def _save(self, **changes: str | None) -> None:
         self._record = self._record.model_copy(update=changes)
-        if self._record != read_prompts(self._root):
-            self._record.write(self._root / PROMPTS_NAME)
+        if not has_file(self._root, PROMPTS_NAME) or self._record != read_prompts(self._root):
+            write_prompts(self._root, self._record)
 
 
 def _text(option: str, value: object) -> str | None:

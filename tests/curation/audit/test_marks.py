@@ -51,7 +51,7 @@ def marks(found):
 
 
 def dropped(root):
-    return set(read_left_out(root, ["decisions.jsonl"])["clip_id"].to_pylist())
+    return set(read_left_out(root)["clip_id"].to_pylist())
 
 
 @pytest.mark.parametrize(

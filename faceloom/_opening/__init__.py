@@ -1,0 +1,1 @@
+"""``faceloom.open``: a dataset as trainers and auditors use it from Python."""

@@ -1,0 +1,202 @@
+"""The object that :func:`faceloom.open` returns. Each method imports what it needs, since a reader has few packages."""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom._opening.notebook import Sample, html_table
+from faceloom._opening.selection import Selection
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.shards._contents.columns import LEFT_OUT
+from faceloom.shards._contents.table import IN_META, SampleTable, Scope
+from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.left_out import count_reasons
+
+if TYPE_CHECKING:
+    from faceloom._opening.streaming import SampleStream
+    from faceloom.shards.cache import ShardCache
+    from faceloom.shards.loader import Loader
+
+_FIRST = ("clip_id", "source_key", *IN_META, LEFT_OUT)
+
+
+def open(path: str | os.PathLike[str]) -> "Dataset":  # noqa: A001
+    """Open a build or a dataset, in a folder or at a URL. Raises :class:`UserError` if there is none, or a file is lost."""
+    return Dataset(path)
+
+
+class Dataset:
+    """A dataset with its captions, people and reviews. Each call reads it as it is at that moment.
+
+    ``scope`` says which samples a call is about:
+
+    - ``"training"``: what ``faceloom train`` and exports get;
+    - ``"not_dropped"``: also worse copies, and people whom ``--person`` did not choose;
+    - ``"stored"``: also the samples that were dropped in review.
+
+    ``where`` is a SQL condition on the columns of :meth:`samples`, and needs DuckDB. Everything here raises
+    :class:`UserError` for a wrong argument or a lost or damaged table, and :class:`DamageError` for a damaged shard.
+    """
+
+    path: Path
+    """The folder of the dataset; for a build, its ``dataset``."""
+
+    def __init__(self, path: str | os.PathLike[str]) -> None:
+        with _explain_missing_package("this storage"):
+            self.path = find_dataset(os.path.expanduser(path) if isinstance(path, str | Path) else path).absolute()  # noqa: PTH111
+        SampleTable(self.path)
+
+    def count(self, scope: Scope = "training") -> int:
+        """The number of samples."""
+        return SampleTable(self.path).count(scope)
+
+    def samples(
+        self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
+    ) -> pa.Table:
+        """A row for each sample, in the order of the tars, with these ``columns`` or with all.
+
+        Besides the ledger's columns and added measures, there are ``caption``, ``prompt`` (the caption with the build's
+        trigger), ``person``, ``person_name`` and ``left_out`` (why training does not get the sample, or null).
+        """
+        return self.batches(columns, where=where, scope=scope).read_all()
+
+    def batches(
+        self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
+    ) -> pa.RecordBatchReader:
+        """Like :meth:`samples`, some rows at a time, for tables that do not fit into memory."""
+        table = SampleTable(self.path)
+        table.left_out(scope)  # refuses an unknown scope
+        if columns is None:
+            columns = [name for name in (*_FIRST, *table.schema.names) if name in table.schema.names]
+        schema = table.read([columns] if isinstance(columns, str) else columns, scope, ()).schema
+        tables = table.batches([*schema.names, "clip_id"], scope)
+        if (ids := _select(table, where)) is not None:
+            tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
+        batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
+        return pa.RecordBatchReader.from_batches(schema, batches)
+
+    def sql(self, query: str) -> pa.Table:
+        """Answer one SELECT over the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and ``people``."""
+        with _explain_missing_package("sql()", "faceloom"):
+            from faceloom.curation.audit.sql import _execute
+
+        with _execute(self.path, query) as found:
+            return found.to_arrow_table()
+
+    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> Sample:
+        """One sample, by its row in :meth:`samples` or by its clip id in any scope. In a notebook, it plays.
+
+        Arrays and JSON are decoded; videos and images are bytes. Raises ``IndexError`` if there is no such row.
+        """
+        table = SampleTable(self.path)
+        if isinstance(which, str):
+            selection, row = Selection(table, "stored", pa.array([which])), 0
+            if not len(selection):
+                raise UserError(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
+        else:
+            selection, row = Selection(table, scope), which
+        if not -len(selection) <= row < len(selection):
+            raise IndexError(f"sample {row} of {len(selection)}")
+        row %= len(selection)
+        for sample in selection.read(selection.slice(row, row + 1)):
+            return sample.decode()
+        raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
+
+    def webdataset(
+        self,
+        fields: Sequence[str] | None = None,
+        *,
+        where: str | None = None,
+        scope: Scope = "training",
+        shuffle: int | None = None,
+        rank: int | None = None,
+        world: int | None = None,
+    ) -> "SampleStream":
+        """A ``webdataset.WebDataset``, whose ``meta.json`` has each sample's caption, prompt and person.
+
+        Values are bytes until you call its ``decode()``. Only ``fields`` are read: by default the base's, with added flow and
+        face tokens. A pass gives each sample once, split evenly over the ranks and their ``DataLoader`` workers. ``rank`` and
+        ``world`` default to the values of ``torch.distributed``. ``shuffle`` is a seed, the same on all ranks, for the order
+        of the shards and of the samples in each.
+        """
+        with _explain_missing_package("webdataset()"):
+            from faceloom._opening.streaming import SampleStream
+
+        table = SampleTable(self.path)
+        selection = Selection(table, scope, _select(table, where), [fields] if isinstance(fields, str) else fields)
+        if not len(selection):
+            raise _no_samples(table, where)
+        return SampleStream(selection, shuffle, rank, world)
+
+    def loader(
+        self,
+        fields: Sequence[str],
+        global_batch: int,
+        *,
+        state: Mapping[str, Any] | None = None,
+        seed: int = 0,
+        scope: Scope = "training",
+        cache: "ShardCache | None" = None,
+        **options: Any,
+    ) -> "Loader":
+        """Endless shuffled batches of ``fields``, with ``meta.json`` as in :meth:`webdataset`.
+
+        Given its ``state()``, a run resumes exactly, with the samples that it began with. ``options`` go to the
+        :class:`Loader`; ``rank`` and ``world`` default to the values of ``torch.distributed``. A remote dataset is read
+        through ``cache``, by default the one that ``faceloom train`` uses.
+        """
+        from faceloom._opening.loading import make_loader
+
+        table = SampleTable(self.path)
+        if state is None and table.record.complete and not table.count(scope):
+            raise _no_samples(table)
+        fields = [fields] if isinstance(fields, str) else fields
+        return make_loader(table, scope, fields, global_batch, state, seed, cache, options)
+
+    def __repr__(self) -> str:
+        return f"faceloom.open({str(self.path)!r})"
+
+    def _repr_html_(self) -> str:
+        table = SampleTable(self.path)
+        record, left_out, people = table.record, table.left_out(), table.sources.people["person"].unique()
+        size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
+        summary = {
+            "dataset": self.path,
+            "training gets": counted(table.count(), "sample", grouped=True),
+            "left out": count_reasons(left_out),
+            "stored": f"{counted(table.count('stored'), 'sample', grouped=True)}, {size}",
+            "people with samples": len(people),
+            "trigger": table.sources.captions.trigger,
+            "licences": ", ".join(record.licences),
+        }
+        return html_table(summary)
+
+
+def _select(table: SampleTable, where: str | None) -> pa.Array | None:
+    if where is None:
+        return None
+    with _explain_missing_package("where="):
+        from faceloom.shards._selecting.where import select_ids
+
+    return select_ids(table, where)
+
+
+def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
+    why = f"none meets: {where}" if where else table.training_note() or "no clip was kept"
+    return UserError(f"{table.root} has no samples to read: {why}")
+
+
+@contextmanager
+def _explain_missing_package(feature: str, package: str | None = None) -> Iterator[None]:
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        name = {"upath": "universal_pathlib"}.get(str(error.name), error.name)
+        remedy = f"install {package} with its dependencies" if package else f"get it with: pip install {name}"
+        raise UserError(f"{feature} needs {name}, which is not installed; {remedy}") from None

@@ -1,0 +1,52 @@
+"""A selection of samples as a ``WebDataset``."""
+
+from collections.abc import Iterator
+from random import Random
+from typing import Any
+
+import torch.utils.data
+import webdataset
+
+from faceloom._opening.notebook import Sample
+from faceloom._opening.ranks import find_rank
+from faceloom._opening.selection import Selection
+
+
+class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
+    """The library's own first stages deal out whole tars, which leaves ranks with unequal shares, or with none."""
+
+    def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
+        webdataset.DataPipeline.__init__(self, _Share(selection, seed, rank, world))
+
+
+class _Share:
+    """The first stage: the samples of this rank and worker."""
+
+    def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
+        find_rank(rank, world)
+        self._selection, self._seed, self._given, self._passes = selection, seed, (rank, world), 0
+
+    def __call__(self) -> Iterator[Sample]:
+        worker = torch.utils.data.get_worker_info()
+        share = _divide(range(len(self._selection)), *find_rank(*self._given))
+        share = share if worker is None else _divide(share, worker.id, worker.num_workers)
+        if self._seed is None:
+            return self._selection.read(self._selection.slice(share.start, share.stop))
+        # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
+        parts = list(self._selection.sizes)
+        Random(self._seed).shuffle(parts)  # noqa: S311
+        spans = self._selection.slice(share.start, share.stop, parts)
+        # A worker that is started for each epoch counts no passes, but gets a new seed.
+        self._passes += 1
+        random = Random(f"{self._seed} {self._passes} {worker and worker.seed}")  # noqa: S311
+        random.shuffle(spans)
+        return self._selection.read(spans, random)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """A spawned worker has no process group to ask."""
+        found = find_rank(*self._given)
+        return vars(self) | ({"_given": found} if found[1] > 1 else {})
+
+
+def _divide(samples: range, number: int, count: int) -> range:
+    return samples[len(samples) * number // count : len(samples) * (number + 1) // count]

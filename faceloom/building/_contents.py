@@ -1,0 +1,37 @@
+"""What a build does about the inventory and the card of its dataset."""
+
+import shlex
+from pathlib import Path
+
+from faceloom.shards._contents.presence import forget_lost, refuse_lost, take_inventory
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.card import is_card_outdated, update_card
+from faceloom.shards._format.inventory import INVENTORY_NAME, has_file
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.prompts import PROMPTS_NAME
+from faceloom.shards._format.worse_copies import COPIES_NAME
+
+
+def check_contents(dataset: Path) -> None:
+    """Raise :class:`UserError` if ``dataset`` has lost a file. The prompts look after their own."""
+    if not has_file(dataset, INVENTORY_NAME):
+        # An older version may have been killed before it looked for copies.
+        forget_lost(dataset, COPIES_NAME)
+    refuse_lost(dataset, but=[PROMPTS_NAME])
+
+
+def record_contents(dataset: Path, *, exported: bool) -> list[str]:
+    """Bring the inventory and the card up to date. Returns a note if the plain tars are not what training gets."""
+    table = SampleTable(dataset)
+    with writing(dataset, "build", "build"):
+        take_inventory(dataset)
+        if is_card_outdated(dataset, table.record, table.left_out()):
+            update_card(dataset, table.record)
+    if note := table.training_note():
+        note += ", but the plain tars have them all"
+    elif not exported and table.count() and has_file(dataset, PROMPTS_NAME):
+        note = "the plain tars have no captions"
+    else:
+        return []
+    command = f"faceloom shards repack {shlex.quote(str(dataset.parent))} --scope training --out DIR"
+    return [f"note: {note}; read with faceloom.open, or run: {command}"]

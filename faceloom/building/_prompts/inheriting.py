@@ -1,0 +1,98 @@
+"""Gives a new cut the captions that ``faceloom captions`` has stored in an earlier build. A build cannot make them again."""
+
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from faceloom.building._decisions.sources import Renaming, Source
+from faceloom.curation.captions._by_build import BY_BUILD
+from faceloom.curation.captions.store import FROM_FILE
+from faceloom.host._plural import counted
+from faceloom.shards._format.captions import Caption, read_captions, write_captions
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.places import Places, committed_parts, place_of, read_samples
+from faceloom.shards._format.sample_captions import FROM_LABEL, SampleCaptions
+
+_Given = list[tuple[dict[str, Any], Caption]]
+"""Earlier samples, each with its caption."""
+_LEAST_SHARE = 0.5
+
+
+def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
+    """Store these captions of ``earlier`` in ``dataset``, unless it has its own. Returns lines that tell of it.
+
+    A sample gets the caption of the earlier one that it overlaps most, if that is half of the shorter of the two. If a table
+    gave several samples of a source one caption, and none another, every sample of the source gets it.
+    """
+    if not (given := _read_given(earlier)):
+        return []
+    samples, renaming = read_samples(dataset), Renaming(earlier, dataset)
+    found = _match_places(given, samples, renaming)
+    of_sources = _captions_of_sources(given, read_samples(earlier), renaming)
+    by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
+    for number, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
+        if (source := (row["dataset"], row["source_key"])) in of_sources:
+            by_part[row["part"]][row["clip_id"]] = found.get(number) or of_sources[source]
+    taken = lacking = 0
+    with writing(dataset, "build", "captions") as lease:
+        for part, offered in by_part.items():
+            stored = read_captions(dataset, part)
+            wanting = [clip for clip in offered if clip not in stored or _is_remade(stored[clip])]
+            if new := {clip: caption for clip in wanting if (caption := offered[clip])}:
+                lease.check()
+                write_captions(dataset, part, stored | new)
+            taken, lacking = taken + len(new), lacking + len(wanting) - len(new)
+    lines = [f"took over the captions of {counted(taken, 'sample', grouped=True)} from {earlier}"] if taken else []
+    if lacking:
+        lines.append(
+            f"note: no caption of {earlier} fits {counted(lacking, 'sample', grouped=True)} of the captioned videos; "
+            "to describe them, run `faceloom captions` here, too"
+        )
+    return lines
+
+
+def _is_remade(caption: Caption) -> bool:
+    return caption.source.startswith(BY_BUILD) or caption.source in (FROM_FILE, FROM_LABEL, "measured")
+
+
+def _read_given(earlier: Path) -> _Given:
+    captions, given = SampleCaptions(earlier, reviewed=False), []
+    for part in committed_parts(earlier):
+        if own := {clip: each for clip, each in captions.read(part).items() if not _is_remade(each)}:
+            rows = read_samples(earlier, [part]).to_pylist()
+            given += [(row, own[row["clip_id"]]) for row in rows if row["clip_id"] in own]
+    return given
+
+
+def _match_places(given: _Given, samples: pa.Table, renaming: Renaming) -> dict[int, Caption]:
+    """By row of ``samples``."""
+    places, best = Places(samples), dict[int, tuple[float, Caption]]()
+    for old, caption in given:
+        for place in renaming.places((place_of(old, old["clip_id"]),)):
+            for row in places.at(place).tolist():
+                starts, ends = np.array([[place.t0_s, places.t0_s[row]], [place.t1_s, places.t1_s[row]]], float)
+                shared_s = float(
+                    np.nan_to_num(ends.min() - starts.max(), nan=np.inf)
+                )  # without times, the id has matched
+                if not shared_s < _LEAST_SHARE * (ends - starts).min() and shared_s > best.get(row, (0.0,))[0]:
+                    best[row] = shared_s, caption
+    return {row: caption for row, (_, caption) in best.items()}
+
+
+def _captions_of_sources(given: _Given, before: pa.Table, renaming: Renaming) -> dict[Source, Caption | None]:
+    """Each captioned source, under its present names, with the caption of the whole source if it has one."""
+    counts = before.group_by(["dataset", "source_key"]).aggregate([([], "count_all")]).to_pylist()
+    sizes = {(row["dataset"], row["source_key"]): row["count_all"] for row in counts}
+    by_source: dict[Source, list[Caption]] = defaultdict(list)
+    for row, caption in given:
+        by_source[row["dataset"], row["source_key"]].append(caption)
+    found: dict[Source, Caption | None] = {}
+    for source, captions in by_source.items():
+        is_whole = len(captions) == sizes[source] > 1 and len(set(captions)) == 1 and captions[0].source == "table"
+        found[source] = captions[0] if is_whole else None
+        for name in set(renaming.names(source)) - sizes.keys():
+            found[name] = found[source]
+    return found

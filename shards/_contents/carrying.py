@@ -1,0 +1,94 @@
+"""What a dataset that is made of another one's samples gets of the files beside the ledger."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards._format.decisions import read_decisions, write_decisions
+from faceloom.shards._format.measures import read_measures, read_values, write_parts
+from faceloom.shards._format.people import read_people, with_columns, write_people
+from faceloom.shards._format.people_of_samples import has_people
+from faceloom.shards._format.prompts import PromptsRecord, read_prompts, write_prompts
+from faceloom.shards._format.receipts import read_receipts, write_receipt
+from faceloom.shards._format.reviewed_people import settled
+from faceloom.shards._format.signatures import copy_signatures
+from faceloom.shards._format.worse_copies import read_copies, without, write_copies
+from faceloom.shards.dataset import DatasetRecord
+
+
+@dataclass(frozen=True)
+class Derivation:
+    """The dataset ``out`` with the record ``new``, made of ``source`` with ``record``."""
+
+    source: Path
+    record: DatasetRecord
+    out: Path
+    new: DatasetRecord
+    parts: Sequence[pa.Table]
+    """The rows of each new part: ``clip_id``, ``track``, ``part``, ``kept``, and their ``row`` in the source."""
+    whole: bool
+    """Whether ``out`` has the whole ledger. Only then can decisions be applied again or undone."""
+    embeddings: bool
+
+    @cached_property
+    def samples(self) -> pa.Table:
+        """The kept rows, in the order of the source."""
+        return pa.concat_tables(self.parts).filter(pc.field("kept")).sort_by("row")
+
+
+def carry_signatures(made: Derivation) -> None:
+    """A signature describes a face, and may hold its embedding."""
+    if made.embeddings:
+        copy_signatures(made.source, made.out, made.samples["track"].combine_chunks())
+
+
+def carry_copies(made: Derivation) -> None:
+    """A copy whose better sample stays behind is no longer left out."""
+    if not len(copies := read_copies(made.source)):
+        return
+    ids, staying = copies["clip_id"].combine_chunks(), made.samples["clip_id"].combine_chunks()
+    copies = without(copies, ids.filter(pc.invert(pc.is_in(ids, staying))))
+    write_copies(
+        made.out, with_columns(copies, part=made.samples["part"].take(pc.index_in(copies["clip_id"], staying)))
+    )
+
+
+def carry_people(made: Derivation) -> None:
+    """Lanes without a sample come along only with the whole ledger. A track gets the part of one of its samples."""
+    if not has_people(made.source):
+        return
+    people = read_people(made.source)
+    found = made.samples.take(pc.index_in(people["track"], made.samples["track"].combine_chunks()))
+    people = with_columns(people, track=found["track"], part=pc.coalesce(found["part"], people["part"]))
+    write_people(made.out, people if made.whole else settled(people).filter(people["track"].is_valid()))
+
+
+def carry_decisions(made: Derivation) -> None:
+    """A repack needs none: it leaves the dropped samples behind, and stores the reviewers' captions."""
+    if made.whole and (decisions := read_decisions(made.source)):
+        write_decisions(made.out, decisions)
+
+
+def carry_trigger(made: Derivation) -> None:
+    """The other options only tell a build how to describe new samples."""
+    if (record := read_prompts(made.source)) is not None and record.trigger:
+        write_prompts(made.out, PromptsRecord(trigger=record.trigger))
+
+
+def carry_receipts(made: Derivation) -> None:
+    """What was taken down stays out of the new dataset, too."""
+    for receipt in read_receipts(made.source):
+        write_receipt(made.out, receipt)
+
+
+def carry_measures(made: Derivation) -> None:
+    """Only complete ones. A measure has values of samples; a table may describe any clip."""
+    for measure in read_measures(made.source):
+        if not measure.shortfall(made.record):
+            parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in made.parts)
+            clips = [rows["clip_id"].combine_chunks() for rows in parts]
+            write_parts(made.out, made.new, measure, read_values(made.source, measure), clips)

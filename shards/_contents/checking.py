@@ -1,0 +1,76 @@
+"""How ``verify`` checks the files beside the ledger. A check gets the dataset, the name of the kind, and the record."""
+
+import io
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.captions import captions_file, find_captions
+from faceloom.shards._format.decisions import DECISIONS_NAME, is_cut_off, read_decisions
+from faceloom.shards._format.inventory import LostFile, find_bytes
+from faceloom.shards._format.measures import check_measures
+from faceloom.shards._format.storage import parquet_source, part_tables
+from faceloom.shards._format.tar_check import Problem
+from faceloom.shards.dataset import DatasetRecord
+
+_OPTIONAL = "restore it from a backup, or delete it; the samples do not need it"
+
+
+def by_reading(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRecord], Iterator[Problem]]:
+    """The check of a kind whose reader notices all damage."""
+
+    def check(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
+        try:
+            read(root)
+        except LostFile:  # reported with the inventory
+            return
+        except UserError as error:
+            yield Problem(name, None, str(error))
+
+    return check
+
+
+def read_whole_decisions(root: Path) -> None:
+    """Readers pass over half a last line, which a kill may leave. So does an interrupted copy, which loses more."""
+    read_decisions(root)
+    if is_cut_off(find_bytes(root, DECISIONS_NAME) or b""):
+        raise UserError(
+            "its last line is cut off; restore it from a backup, or delete that line if a review was killed"
+        )
+
+
+def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
+    """Read the captions of each part."""
+    for part in range(record.manifest.blocks):
+        try:
+            find_captions(root, part)
+        except UserError as error:
+            yield Problem(captions_file(part), None, str(error))
+
+
+def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
+    """Compare each measure with its own record."""
+    return check_measures(root, record)
+
+
+def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
+    """Read every page of the tables in the folder ``name``."""
+    for path in part_tables(root / name):
+        try:
+            with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
+                file.read()
+        except (pa.ArrowException, OSError, ValueError) as error:
+            yield Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL}")
+
+
+def check_array(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
+    """An ``.npy`` file has no checksum, so only its header and length are checked."""
+    if (data := find_bytes(root, name)) is not None:
+        try:
+            np.load(io.BytesIO(data), allow_pickle=False)
+        except Exception as error:  # NumPy parses the header as Python, which fails in many ways
+            yield Problem(name, None, f"cannot be read ({error}); {_OPTIONAL}")

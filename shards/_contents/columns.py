@@ -1,0 +1,147 @@
+"""The columns that the files beside the ledger add to the table of samples. A file is read when its columns are."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards._format import captions, people, relations
+from faceloom.shards._format.left_out import SCHEMA, read_dropped, read_left_out
+from faceloom.shards._format.measures import MeasureRecord, read_measures, read_values
+from faceloom.shards._format.sample_captions import SampleCaptions
+from faceloom.shards._format.storage import map_parts
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.trigger import with_trigger
+from faceloom.shards.dataset import DatasetRecord
+
+LEFT_OUT, PROMPT = "left_out", "prompt"
+KEYS = ("clip_id", "of_clip", "track", "outcome", "labels")
+"""The columns of the ledger by which the others are joined."""
+
+
+@dataclass(frozen=True)
+class Sources:
+    """The files of the dataset ``root`` with these ``parts``, each read once. Decisions count if it is ``reviewed``."""
+
+    root: Path
+    record: DatasetRecord
+    parts: Sequence[int]
+    reviewed: bool
+
+    @cached_property
+    def captions(self) -> SampleCaptions:
+        """Reads them part by part."""
+        return SampleCaptions(self.root, reviewed=self.reviewed)
+
+    @cached_property
+    def people(self) -> pa.Table:
+        """The person of each ``track``."""
+        return people.read_people(self.root, ["track", *people.COLUMNS]).filter(pc.field("track").is_valid())
+
+    @cached_property
+    def relations(self) -> pa.Table | None:
+        """None if nobody has looked for copies."""
+        return relations.read_relations_table(self.root)
+
+    @cached_property
+    def measures(self) -> list[MeasureRecord]:
+        """Complete or not."""
+        try:
+            return read_measures(self.root)
+        except PermissionError:  # the user may not list the storage; asking for such a column is an error then
+            return []
+
+    @cached_property
+    def dropped(self) -> pa.Table:
+        """See :func:`read_dropped`."""
+        return read_dropped(self.root, self.parts) if self.reviewed else SCHEMA.empty_table()
+
+    @cached_property
+    def left_out(self) -> pa.Table:
+        """See :func:`read_left_out`."""
+        return read_left_out(self.root, self.parts, self.dropped)
+
+
+@dataclass(frozen=True, eq=False)
+class Columns:
+    """``read`` gets rows of the ledger, with ``part`` and the :data:`KEYS`, and returns the ``fields`` of each.
+
+    Only the columns that a user has added ``override`` others of the same name.
+    """
+
+    fields: Sequence[pa.Field]
+    read: Callable[[pa.Table], pa.Table]
+    override: bool = False
+
+
+def caption_columns(sources: Sources) -> Iterator[Columns]:
+    """``prompt`` is the caption with the build's trigger."""
+    yield Columns(_texts(*captions.COLUMNS, PROMPT), partial(_read_captions, sources))
+
+
+def people_columns(sources: Sources) -> Iterator[Columns]:
+    """Null where the person is not known."""
+    yield Columns(_texts(*people.COLUMNS), partial(_read_people, sources))
+
+
+def relation_columns(sources: Sources) -> Iterator[Columns]:
+    """Null until ``faceloom copies`` has run."""
+    yield Columns(_texts(*relations.COLUMNS), partial(_read_relations, sources))
+
+
+def left_out_columns(sources: Sources) -> Iterator[Columns]:
+    """Why training leaves a sample out: for a decision, for its person, or as a copy."""
+    yield Columns(_texts(LEFT_OUT), partial(_read_left_out, sources))
+
+
+def measure_columns(sources: Sources) -> Iterator[Columns]:
+    """The columns of each complete measure."""
+    for measure in sources.measures:
+        if not measure.shortfall(sources.record):
+            yield Columns(list(measure.arrow_schema)[1:], partial(_read_measure, sources.root, measure), override=True)
+
+
+def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
+    labelled: dict[int, list[dict[str, str]]] = {part: [] for part in rows["part"].unique().to_pylist()}
+    if "labels" in rows.column_names:
+        wanted = (pc.field("outcome") == "kept") & pc.match_substring(pc.field("labels").cast(pa.string()), "caption")
+        for row in rows.select(["part", "clip_id", "outcome", "labels"]).filter(wanted).to_pylist():
+            labelled[row["part"]].append(row)
+    reader = sources.captions
+    parts = map_parts(sources.root, lambda part: reader.read(part, labelled[part]), labelled)
+    known = {clip: caption for part in parts for clip, caption in part.items()}
+    texts, origins = [each.text for each in known.values()], [each.source for each in known.values()]
+    cells = [list(known), texts, origins, [with_trigger(text, reader.trigger) for text in texts]]
+    return _look_up(rows["clip_id"], pa.table(cells, pa.schema(_texts("clip_id", *captions.COLUMNS, PROMPT))))
+
+
+def _read_people(sources: Sources, rows: pa.Table) -> pa.Table:
+    return _look_up(track_of(rows), sources.people)
+
+
+def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
+    return _look_up(track_of(rows), relations.SCHEMA.empty_table() if sources.relations is None else sources.relations)
+
+
+def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
+    return _look_up(
+        rows["clip_id"], sources.left_out.select(["clip_id", "reason"]).rename_columns({"reason": LEFT_OUT})
+    )
+
+
+def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:
+    parts = map_parts(root, lambda part: read_values(root, measure, [part]), rows["part"].unique().to_pylist())
+    return _look_up(rows["clip_id"], pa.concat_tables([measure.arrow_schema.empty_table(), *parts]))
+
+
+def _look_up(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:
+    """For each key, the row of ``table`` that has it in its first column, or nulls."""
+    table = table.filter(pc.is_in(table[0], keys))  # so that no hash table is larger than the batch
+    return table.take(pc.index_in(keys, table[0]))
+
+
+def _texts(*names: str) -> list[pa.Field]:
+    return [pa.field(name, pa.string()) for name in names]

@@ -1,0 +1,141 @@
+"""How a takedown removes clips from the files beside the ledger. Each function prepares the files of the kind ``name``."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import BinaryIO
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.decisions import Decision, write_decisions
+from faceloom.shards._format.measures import remove_rows
+from faceloom.shards._format.people import read_people, with_columns, write_people
+from faceloom.shards._format.relations import read_relations_table
+from faceloom.shards._format.storage import (
+    make_folder,
+    parquet_sources,
+    part_tables,
+    remove_temporaries,
+    write_atomic,
+    write_table,
+)
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
+from faceloom.storage.location import is_remote
+
+
+@dataclass(frozen=True)
+class Loss:
+    """The dataset ``root`` loses these ``rows`` of its ledger. Changed files are written into ``prepared``.
+
+    Its checksum changes from ``before`` to ``after``. ``people`` and ``decisions`` stay; None if it was never reviewed.
+    """
+
+    root: Path
+    prepared: Path
+    rows: pa.Table
+    before: str
+    after: str
+    people: pa.Table
+    decisions: Sequence[Decision] | None
+
+    @cached_property
+    def gone(self) -> pa.Array:
+        """The ids of the rows."""
+        return self.rows["clip_id"].combine_chunks()
+
+    @cached_property
+    def with_tracks(self) -> pa.Array:
+        """Signatures and relations are stored by track or clip, of which a repacked dataset may lack the first row."""
+        return pa.concat_arrays([self.gone, track_of(self.rows)])
+
+
+def erase_relations(loss: Loss, name: str) -> None:
+    """The other relations are as valid as they were."""
+    if (table := read_relations_table(loss.root)) is None:
+        return
+    if base_of(table) == loss.before:
+        table = table.replace_schema_metadata({"base": loss.after})
+    table = table.filter(pc.invert(pc.is_in(table["clip_id"], loss.with_tracks)))
+    best = pc.if_else(pc.is_in(table["copy_of"], loss.with_tracks), None, table["copy_of"])
+    write_table(loss.prepared / name, with_columns(table, copy_of=best))
+
+
+def erase_copies(loss: Loss, _name: str) -> None:
+    """If only some copies of some footage go, the next build chooses again."""
+    before = read_copies(loss.root)
+    if (base := base_of(before)) is None:
+        return
+    after = without(before, loss.gone)
+    lost = before["footage"].filter(pc.is_in(before["clip_id"], loss.gone)).unique()
+    untouched = before.filter(pc.invert(pc.is_in(before["footage"], lost)))
+    write_copies(loss.prepared, after, loss.after if base == loss.before and after.equals(untouched) else "")
+
+
+def erase_people(loss: Loss, _name: str) -> None:
+    """Everybody else keeps their id."""
+    if not loss.people.equals(read_people(loss.root), check_metadata=loss.decisions is not None):
+        write_people(loss.prepared, loss.people)
+
+
+def erase_decisions(loss: Loss, _name: str) -> None:
+    """The file is written again in any case, because a kill may have left half a line."""
+    if loss.decisions is not None:
+        write_decisions(loss.prepared, loss.decisions)
+
+
+def erase_measures(loss: Loss, _name: str) -> None:
+    """Their records get the new checksums."""
+    remove_rows(loss.root, loss.prepared, loss.gone)
+
+
+def erase_rows(loss: Loss, name: str) -> None:
+    """For a folder of tables, one for each part. Tables without a ``clip_id`` stay as they are."""
+    if tables := part_tables(loss.root / name):
+        remove_temporaries(loss.root / name)
+    for path, source in parquet_sources(tables):
+        table = read_suspect_table(path, source)
+        if "clip_id" in table.column_names:
+            gone = pc.is_in(table["clip_id"].cast(pa.string()), loss.with_tracks)
+            if pc.any(gone).as_py():
+                write_table(loss.prepared / name / path.name, table.filter(pc.invert(gone)))
+
+
+def erase_telemetry(loss: Loss, name: str) -> None:
+    """The logs also lose the lines that name these clips or their sources."""
+    erase_rows(loss, name)
+    if is_remote(loss.root):  # it has no logs
+        return
+    clips, sources = (set(loss.rows[column].to_pylist()) for column in ("clip_id", "source_key"))
+    paths = [path for path in set(loss.rows["path"].to_pylist()) if path]
+    for path in sorted((loss.root / name).glob("*.jsonl*")):
+        lines = path.read_text("utf-8", errors="replace").splitlines(keepends=True)
+        left = [line for line in lines if not _names_any(line, clips, sources, paths)]
+        if len(left) < len(lines):
+            make_folder(loss.prepared / name)
+            write_atomic(loss.prepared / name / path.name, "".join(left).encode())
+
+
+def read_suspect_table(path: Path, source: Path | BinaryIO) -> pa.Table:
+    """A table that may hold what is taken down. Raises :class:`UserError` if it is damaged."""
+    try:
+        return pq.read_table(source)
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(
+            f"{path} cannot be read ({error}), and may hold what is taken down; delete it, then run the same command again"
+        ) from None
+
+
+def _names_any(line: str, clips: set[str], sources: set[str], paths: Sequence[str]) -> bool:
+    try:
+        told = json.loads(line)
+    except ValueError:
+        told = {}
+    if isinstance(told, dict) and (told.get("clip_id") in clips or told.get("clip") in sources):
+        return True
+    return any(path in line for path in paths)

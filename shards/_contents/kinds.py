@@ -1,0 +1,178 @@
+"""Every kind of file in a dataset, and what each command does with it. A new kind needs only an entry in :data:`KINDS`."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Literal
+
+from faceloom.shards._contents import carrying, checking, columns, erasing
+from faceloom.shards._format.analysis import ANALYSIS_FOLDER
+from faceloom.shards._format.captions import CAPTIONS_FOLDER, CAPTIONS_REPAIR, PROGRESS_FOLDER
+from faceloom.shards._format.card import CARD_NAME
+from faceloom.shards._format.decisions import DECISIONS_NAME
+from faceloom.shards._format.inventory import INVENTORY_NAME, read_inventory
+from faceloom.shards._format.measures import MEASURES_FOLDER
+from faceloom.shards._format.people import PEOPLE_NAME, PEOPLE_REPAIR, read_people
+from faceloom.shards._format.prompts import PROMPTS_NAME, read_prompts
+from faceloom.shards._format.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, read_receipts
+from faceloom.shards._format.relations import RELATIONS_NAME, read_relations_table
+from faceloom.shards._format.replacing import NEXT_FOLDER
+from faceloom.shards._format.signatures import SIGNATURE_FOLDER
+from faceloom.shards._format.tar_check import Problem
+from faceloom.shards._format.worse_copies import COPIES_NAME, COPIES_REPAIR, read_copies
+from faceloom.shards.dataset import (
+    _LENGTHS_NAME,
+    _TELEMETRY_FOLDER,
+    LEDGER_FOLDER,
+    NEXT_RECORD_NAME,
+    RECORD_NAME,
+    SHARD_FOLDER,
+    TRIAL_FOLDER,
+    DatasetRecord,
+)
+from faceloom.shards.layers import LAYERS_FOLDER
+
+
+class Handling(Enum):
+    """What a command does with a kind that has no function for it."""
+
+    WITH_BLOCKS = auto()
+    """The command's own work: these files share their checksums, and are checked or written together."""
+    NOTHING = auto()
+
+
+WITH_BLOCKS, NOTHING = Handling.WITH_BLOCKS, Handling.NOTHING
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A file or folder at the top of a dataset. ``name`` may have a ``*``."""
+
+    name: str
+    check: Callable[[Path, str, DatasetRecord], Iterable[Problem]] | Handling
+    repack: Callable[[carrying.Derivation], None] | Handling
+    """Also for ``apply``."""
+    takedown: Callable[[erasing.Loss, str], None] | Handling
+    reuse: Literal["inherited", "remade", "left"]
+    """Whether ``build --reuse`` takes it over, makes its own, or does neither."""
+    command: str = ""
+    """The command that makes it for a finished dataset."""
+    required: str = ""
+    """The pattern of its files, if readers must notice their loss. The inventory lists them."""
+    columns: "Callable[[columns.Sources], Iterable[columns.Columns]] | None" = None
+    """What it adds to the table of samples."""
+    affects: Literal["samples", "scope"] | None = None
+    """Whether a change alters what is known of the samples, or who is left out. Pages are outdated then."""
+    by_block: bool = False
+    """Whether it has a file for each block, which is void until the ledger commits that block."""
+
+
+KINDS = (
+    Kind(RECORD_NAME, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", affects="samples"),
+    Kind(SHARD_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
+    Kind(LEDGER_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "remade", by_block=True),
+    Kind(LAYERS_FOLDER, WITH_BLOCKS, WITH_BLOCKS, WITH_BLOCKS, "left", command="encode"),
+    Kind(ANALYSIS_FOLDER, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "inherited"),
+    Kind(CARD_NAME, NOTHING, WITH_BLOCKS, WITH_BLOCKS, "remade", command="card"),
+    Kind(INVENTORY_NAME, checking.by_reading(read_inventory), WITH_BLOCKS, WITH_BLOCKS, "remade"),
+    Kind(
+        RELATIONS_NAME,
+        check=checking.by_reading(read_relations_table),
+        repack=NOTHING,
+        takedown=erasing.erase_relations,
+        reuse="left",
+        command=COPIES_REPAIR,
+        required=RELATIONS_NAME,
+        columns=columns.relation_columns,
+        affects="samples",
+    ),
+    Kind(
+        CAPTIONS_FOLDER,
+        check=checking.check_captions,
+        repack=WITH_BLOCKS,
+        takedown=erasing.erase_rows,
+        reuse="inherited",
+        command=CAPTIONS_REPAIR,
+        required=f"{CAPTIONS_FOLDER}/part-*.parquet",
+        columns=columns.caption_columns,
+        affects="samples",
+        by_block=True,
+    ),
+    Kind(
+        MEASURES_FOLDER,
+        check=checking.check_added_columns,
+        repack=carrying.carry_measures,
+        takedown=erasing.erase_measures,
+        reuse="left",
+        command="measure",
+        columns=columns.measure_columns,
+        affects="samples",
+    ),
+    Kind(
+        PEOPLE_NAME,
+        check=checking.by_reading(read_people),
+        repack=carrying.carry_people,
+        takedown=erasing.erase_people,
+        reuse="remade",
+        command=PEOPLE_REPAIR,
+        required=PEOPLE_NAME,
+        columns=columns.people_columns,
+        affects="scope",
+    ),
+    Kind(
+        COPIES_NAME,
+        check=checking.by_reading(read_copies),
+        repack=carrying.carry_copies,
+        takedown=erasing.erase_copies,
+        reuse="remade",
+        command=COPIES_REPAIR,
+        required=COPIES_NAME,
+        affects="scope",
+    ),
+    Kind(
+        DECISIONS_NAME,
+        check=checking.by_reading(checking.read_whole_decisions),
+        repack=carrying.carry_decisions,
+        takedown=erasing.erase_decisions,
+        reuse="inherited",
+        required=DECISIONS_NAME,
+        columns=columns.left_out_columns,
+        affects="scope",
+    ),
+    Kind(
+        PROMPTS_NAME,
+        check=checking.by_reading(read_prompts),
+        repack=carrying.carry_trigger,
+        takedown=NOTHING,
+        reuse="inherited",
+        required=PROMPTS_NAME,
+        affects="samples",
+    ),
+    Kind(
+        RECEIPTS_FOLDER,
+        check=checking.by_reading(read_receipts),
+        repack=carrying.carry_receipts,
+        takedown=WITH_BLOCKS,
+        reuse="inherited",
+        required=f"{RECEIPTS_FOLDER}/{RECEIPT_FILES}",
+        affects="samples",
+    ),
+    Kind(
+        SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
+    ),
+    Kind(_TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
+    Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    # These exist only while a command runs, or after it was killed.
+    Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
+    Kind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
+    Kind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    Kind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    Kind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
+)
+
+
+def find_kind(name: str) -> Kind | None:
+    """The kind of a file or folder at the top of a dataset; None if it is not Faceloom's."""
+    return next((kind for kind in KINDS if fnmatchcase(name, kind.name)), None)

@@ -1,0 +1,34 @@
+"""The columns that the ledgers of older versions lack. Readers see them as null there."""
+
+import pyarrow as pa
+
+STRETCHES = pa.list_(
+    pa.struct(
+        [
+            ("lane", pa.int32()),
+            ("t0_s", pa.float64()),
+            ("t1_s", pa.float64()),
+            ("outcome", pa.string()),
+            ("rule", pa.string()),
+            ("value", pa.float64()),
+            ("threshold", pa.float64()),
+            ("sample", pa.string()),
+            ("face", pa.list_(pa.float32())),
+        ]
+    )
+)
+_STATISTICS = (
+    *("audio_only", "people", "photo_distance", "ungraded", "other_in_crop", "silhouette_share", "passer_share"),
+    *("overlay_share", "headroom", "off_centre", "face_crop_share", "no_audio", "audio_gain_db", "hand_share"),
+    *("speech_share", "still_lips_share", "sync_offset_ms", "sync_gain", "text_share", "face_text_share"),
+)
+LATER_COLUMNS = pa.schema(
+    {
+        **dict.fromkeys(("audio_path", "may_show", "audio_unused", "track"), pa.string()),
+        **dict.fromkeys(_STATISTICS, pa.float64()),
+        **dict.fromkeys(("box", "leap_marks"), pa.list_(pa.float64())),
+        "text_boxes": pa.list_(pa.float32()),
+        "lane": pa.int32(),
+        "stretches": STRETCHES,
+    }
+)

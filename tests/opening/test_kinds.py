@@ -1,0 +1,140 @@
+"""Walks over every declared kind of file, in a real build that has them all."""
+
+import re
+import shlex
+import shutil
+from contextlib import chdir
+from pathlib import Path
+
+import pytest
+
+import faceloom
+from faceloom.curation.audit.sql import ask
+from faceloom.curation.captions._replaced import Replaced
+from faceloom.errors import UserError
+from faceloom.shards._contents.kinds import KINDS, NOTHING, find_kind
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.repack import repack
+from faceloom.shards.verify import verify
+from tests import fetched
+from tests.archives import unpack
+from tests.released.content import done
+from tests.released.make_builds import FOOTAGE
+from tests.released.make_reviewed import REVIEWED, _faceloom
+from tests.shards.layered import add_latents
+from tests.shards.test_best_copies import trained_on
+from tests.shards.test_takedown import texts
+
+ROOT = Path(__file__).parents[2]
+OF_KILLED_RUNS = {"dataset.next.json", "captions-in-progress", "next", "trial", "driver*.json"}
+# Stated here, too, so that a wrong declaration fails.
+MAY_BE_DELETED = {"README.md", "inventory.json", "signatures", "telemetry", "lengths.npy", *OF_KILLED_RUNS}
+UNCHECKED = {"README.md", *OF_KILLED_RUNS} - {"dataset.next.json"}
+READERS = (
+    faceloom.open,
+    trained_on,
+    lambda root: ShardedDataset(root, ["meta.json"]),
+    lambda root: ask(root, "SELECT 1"),
+    lambda root: repack(root, root.with_name("never"), 9),
+)
+
+
+def files_of(root, kind):
+    found = (file for path in root.glob(kind.name) for file in (path, *path.rglob("*")))
+    unchecked = ("shards/.huggingface.yaml", "telemetry/*.jsonl")
+    return sorted(file for file in found if file.is_file() and not any(map(file.match, unchecked)))
+
+
+def leave_traces_of_kills(root, clip_id):
+    Replaced(root, "a model", "a question").write(1, {clip_id})
+    DatasetRecord.load(root).save(root, "dataset.next.json")
+    for name in ("next", "trial"):
+        shutil.copytree(root / "ledger", root / name / "ledger")
+
+
+@pytest.fixture(scope="module")
+def made(tmp_path_factory):
+    """``cut`` is a new cut of a released build. ``full`` also has all that can be added, and is the source of the others."""
+    folder = tmp_path_factory.mktemp("kinds")
+    unpack(ROOT / "tests/released/c807b59b.tar.xz", folder)
+    shutil.copy(fetched.model(FOOTAGE), folder / "man.mp4")
+    with chdir(folder):
+        Path("captions.csv").write_text("source,caption\nother person,from a table\n")
+        _faceloom("captions", "reviewed", "--table", "captions.csv")
+        add_latents(Path("reviewed/dataset"))
+        _faceloom(*REVIEWED, "--out", "again", "--reuse", "reviewed", "--person", "first")
+        shutil.copytree("again/dataset", "cut")
+        full = add_latents(Path(shutil.copytree("cut", "full")))
+        _faceloom("measure", full, "--table", "scores.csv", "--skip-unknown")
+        _faceloom("copies", full)
+        (gone,) = faceloom.open(full).samples(where="source_key = 'other person'", scope="stored").to_pylist()
+        leave_traces_of_kills(full, gone["clip_id"])
+        _faceloom("shards", "repack", full, "--out", "repacked")
+        _faceloom("takedown", shutil.copytree(full, "taken"), "--person", gone["person"])
+        (full / "driver.captions.json").write_text("{}")
+    return folder, (gone["clip_id"], gone["person"], "other person", "from a table")
+
+
+@pytest.mark.e2e
+def test_every_file_is_declared_and_the_results_are_whole(made):
+    folder, _ = made
+    for name in ("cut", "full", "repacked", "taken"):
+        assert [path.name for path in (folder / name).iterdir() if find_kind(path.name) is None] == []
+        assert verify(folder / name) == []
+        assert faceloom.open(folder / name).samples()["prompt"].to_pylist() == ["zxq, a man in a car"]
+    columns = ["source_key", "caption", "caption_from", "person", "left_out"]
+    before, after = (faceloom.open(folder / name).samples(columns, scope="stored") for name in ("reviewed", "cut"))
+    assert after.to_pylist() == before.to_pylist()
+    assert "from a table" in after["caption"].to_pylist()
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
+def test_a_kind_is_damaged_deleted_repacked_cut_again_and_taken_down(made, kind, tmp_path, run):
+    folder, traces = made
+    root = shutil.copytree(folder / "full", tmp_path / "a dataset")
+    files = files_of(root, kind)
+    assert files, "give the fixture a file of this kind"
+    file, name = files[0], str(files[0].relative_to(root))
+
+    file.write_bytes(file.read_bytes()[: file.stat().st_size // 2])
+    assert (name in "".join(map(str, verify(root)))) == (kind.name not in UNCHECKED) == (kind.check is not NOTHING)
+
+    file.unlink()
+    assert (verify(root) == []) == (kind.name in MAY_BE_DELETED)
+    if kind.required:
+        (root / "driver.captions.json").unlink()
+        for read in READERS:
+            with pytest.raises(UserError, match=f"{re.escape(name)} is missing") as refusal:
+                read(root)
+        done(run(*shlex.split(str(refusal.value).partition("run: faceloom ")[2])))
+        assert verify(root) == []
+        assert "other person" not in faceloom.open(root).samples()["source_key"].to_pylist()
+
+    # A repack applies the decisions.
+    assert bool(files_of(folder / "repacked", kind)) == (kind.repack is not NOTHING and kind.name != "decisions.jsonl")
+    assert bool(files_of(folder / "cut", kind)) == (kind.reuse != "left")
+
+    (tmp_path / "left").mkdir()
+    for path in (folder / "taken").glob(kind.name):
+        (shutil.copytree if path.is_dir() else shutil.copy)(path, tmp_path / "left" / path.name)
+    left = texts(tmp_path / "left")
+    assert [trace for trace in traces if trace in left] == []
+
+
+@pytest.mark.e2e
+def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, run, monkeypatch):
+    monkeypatch.chdir(made[0])
+    said = done(run(*REVIEWED, "--out", "again", "--reuse", "reviewed"))
+    left = re.findall(r"reviewed/dataset/(\S+) is not taken over; `faceloom (\w+)`", said)
+    assert dict(left) == {"layers/latents": "encode", "relations.parquet": "copies", "measures/scores": "measure"}
+    assert re.search(r"training gets 1 of 4 samples .* plain tars .* repack again --scope training", said)
+    assert "Training gets 1 of 4 samples" in Path("again/dataset/README.md").read_text()
+
+
+def test_the_manual_has_a_row_for_each_kind():
+    table = (ROOT / "docs/reference/format.md").read_text().split("## Files")[1].split("\n## ")[0]
+    cells = (line.split("|")[1] for line in table.splitlines() if line.startswith("| `"))
+    listed = {name.rstrip("/") for cell in cells for name in re.findall("`(.+?)`", cell)}
+    assert listed == {kind.name for kind in KINDS}
