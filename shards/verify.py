@@ -242,7 +242,10 @@ def _check_beside(root: Path, record: DatasetRecord) -> list[Problem]:
     """The problems of the files beside the ledger."""
     problems = []
     with suppress(UserError):  # the check of that kind reports it
-        problems += [Problem(file, None, str(LostFile.of(root, file, kind.command))) for kind, file in find_lost(root)]
+        problems += [
+            Problem(file, None, str(LostFile.of(root, file, kind.command, kind.advice)))
+            for kind, file in find_lost(root)
+        ]
     for kind in KINDS:
         try:
             found = list(kind.check(root, kind.name, record)) if callable(kind.check) else []

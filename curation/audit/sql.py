@@ -69,7 +69,7 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
 
 
 @contextmanager
-def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyConnection]:
+def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
     """The result of :func:`ask`, to be fetched within the block."""
     tables, table = views(dataset, manifest), SampleTable(dataset, parts=committed_parts(dataset))
     if "copies" in query.lower():
@@ -82,7 +82,7 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
             statements = connection.extract_statements(query)
             if [statement.type for statement in statements] != [duckdb.StatementType.SELECT]:
                 raise UserError(f"the query must be one SELECT, not: {query.strip() or 'nothing'}")
-            yield connection.execute(statements[0])
+            yield connection.sql(statements[0])
         except duckdb.CatalogException as error:
             hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + people_hint(table, query)
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches{hint}") from None

@@ -108,7 +108,10 @@ class Selection:
         return names
 
     def _index(self, file: LayerFile) -> dict[str, dict[str, Entry]]:
-        check_sha256(path := index_path(self.root, file.part, file.layer), file.index_sha256)
+        try:
+            check_sha256(path := index_path(self.root, file.part, file.layer), file.index_sha256)
+        except DamageError as error:
+            raise DamageError(f"{error}; after a takedown, start a new stream; else run `faceloom verify`") from None
         entries: dict[str, dict[str, Entry]] = {}
         for entry in read_index(path).entries:
             entries.setdefault(entry.key, {})[entry.field] = entry

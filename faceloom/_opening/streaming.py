@@ -1,5 +1,7 @@
 """A selection of samples as a ``WebDataset``."""
 
+import os
+import pickle
 from collections.abc import Iterator
 from random import Random
 from typing import Any
@@ -10,6 +12,8 @@ import webdataset
 from faceloom._opening.notebook import Sample
 from faceloom._opening.ranks import find_rank
 from faceloom._opening.selection import Selection
+from faceloom.errors import UserError
+from faceloom.storage.location import is_remote
 
 
 class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
@@ -24,12 +28,15 @@ class _Share:
 
     def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
         find_rank(rank, world)
+        self._process = os.getpid()
         self._selection, self._seed, self._given, self._passes = selection, seed, (rank, world), 0
 
     def __call__(self) -> Iterator[Sample]:
         worker = torch.utils.data.get_worker_info()
-        share = _divide(range(len(self._selection)), *find_rank(*self._given))
-        share = share if worker is None else _divide(share, worker.id, worker.num_workers)
+        share = self._find_share(*((worker.id, worker.num_workers) if worker else (0, 1)))
+        if self._process != os.getpid() and is_remote(self._selection.root):
+            # The connections of fsspec do not survive a fork. An unpickled path makes new ones.
+            self._selection, self._process = pickle.loads(pickle.dumps(self._selection)), os.getpid()  # noqa: S301
         if self._seed is None:
             return self._selection.read(self._selection.slice(share.start, share.stop))
         # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
@@ -41,6 +48,15 @@ class _Share:
         random = Random(f"{self._seed} {self._passes} {worker and worker.seed}")  # noqa: S311
         random.shuffle(spans)
         return self._selection.read(spans, random)
+
+    def _find_share(self, worker: int, workers: int) -> range:
+        rank, world = find_rank(*self._given)
+        # All ranks use equally many workers, so that `with_epoch` gives them equally many samples.
+        if not (workers := min(workers, len(self._selection) // world)):
+            raise UserError(
+                f"{len(self._selection)} samples cannot be split over {world} ranks; use loader(), or fewer ranks"
+            )
+        return _divide(_divide(range(len(self._selection)), rank, world), worker, workers)
 
     def __getstate__(self) -> dict[str, Any]:
         """A spawned worker has no process group to ask."""

@@ -18,6 +18,7 @@ from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.people import has_choice, read_people
 from faceloom.shards._format.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
 from faceloom.shards._format.relations import RELATIONS_NAME
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes
@@ -120,8 +121,12 @@ class EarlierBuild:
         return notes
 
     def notes_on_left(self) -> list[str]:
-        """What was added to the earlier dataset by commands of its own, and is missing in the new one."""
+        """What was chosen in the earlier dataset or added to it, and is missing in the new one."""
         notes = []
+        if has_choice(read_people(self.dataset, ["chosen"])) and not has_choice(read_people(self.new, ["chosen"])):
+            notes.append(
+                f"note: {self.dataset} has chosen people, but this build keeps everybody; to choose, add --person"
+            )
         for kind in (kind for kind in KINDS if kind.reuse == "left" and kind.command):
             for name in sorted(_entries(self.dataset, kind.name) - _entries(self.new, kind.name)):
                 command = "add" if name.removeprefix(f"{LAYERS_FOLDER}/") in ADDED_LAYERS else kind.command

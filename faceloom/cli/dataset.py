@@ -70,7 +70,8 @@ def _forget(dataset: Path, names: list[str]) -> None:
     DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
     with writing(dataset, "verify"):
         for name in names:
-            typer.echo(f"{name}: forgot {counted(len(forget_lost(dataset, name.rstrip('/'))), 'lost file')}", err=True)
+            lost = forget_lost(dataset, name.rstrip("/"))
+            typer.echo(f"{name} is accepted as it is, with {counted(len(lost), 'lost file')}", err=True)
 
 
 @commands.command("status", epilog="Example: faceloom status talks --clips")

@@ -35,7 +35,7 @@ def by_reading(read: Callable[[Path], object]) -> Callable[[Path, str, DatasetRe
 
 
 def read_whole_decisions(root: Path) -> None:
-    """Readers pass over half a last line, which a kill may leave. So does an interrupted copy, which loses more."""
+    """Readers pass over half a last line, which a kill may leave. Without an inventory, more may be lost."""
     read_decisions(root)
     if is_cut_off(find_bytes(root, DECISIONS_NAME) or b""):
         raise UserError(

@@ -1,5 +1,6 @@
 """The columns that the files beside the ledger add to the table of samples. A file is read when its columns are."""
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -15,9 +16,11 @@ from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.trigger import with_trigger
+from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
 
 LEFT_OUT, PROMPT = "left_out", "prompt"
+_SEARCH_RATIO = 2000
 KEYS = ("clip_id", "of_clip", "track", "outcome", "labels")
 """The columns of the ledger by which the others are joined."""
 
@@ -40,6 +43,18 @@ class Sources:
     def people(self) -> pa.Table:
         """The person of each ``track``."""
         return people.read_people(self.root, ["track", *people.COLUMNS]).filter(pc.field("track").is_valid())
+
+    @cached_property
+    def sorted_people(self) -> pa.Table:
+        """The same in the order of the tracks."""
+        return self.people.sort_by("track").combine_chunks()
+
+    @cached_property
+    def worse_copies(self) -> pa.Table:
+        """What a build has found, with the columns of the relations, by sample."""
+        worse = read_copies(self.root).filter(pc.list_value_length(pc.field("better_samples")) > 0)
+        better = pc.list_element(worse["better_samples"], 0)
+        return pa.table([worse["clip_id"], better, pa.nulls(len(worse), pa.string())], relations.SCHEMA.names)
 
     @cached_property
     def relations(self) -> pa.Table | None:
@@ -88,7 +103,7 @@ def people_columns(sources: Sources) -> Iterator[Columns]:
 
 
 def relation_columns(sources: Sources) -> Iterator[Columns]:
-    """Null until ``faceloom copies`` has run."""
+    """Until ``faceloom copies`` has run, ``copy_of`` has a build's copies, and ``person_group`` is null."""
     yield Columns(_texts(*relations.COLUMNS), partial(_read_relations, sources))
 
 
@@ -119,11 +134,22 @@ def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
 
 
 def _read_people(sources: Sources, rows: pa.Table) -> pa.Table:
-    return _look_up(track_of(rows), sources.people)
+    tracks, known = track_of(rows), sources.people
+    if (
+        0 < len(tracks) * _SEARCH_RATIO < len(known)
+    ):  # a loader asks for each shard, and must not scan all tracks each time
+        known, keys = sources.sorted_people, sources.sorted_people["track"]
+        places = [
+            bisect_left(keys, each, hi=len(keys) - 1, key=pa.StringScalar.as_py) for each in set(tracks.to_pylist())
+        ]
+        known = known.take(places)
+    return _look_up(tracks, known)
 
 
 def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
-    return _look_up(track_of(rows), relations.SCHEMA.empty_table() if sources.relations is None else sources.relations)
+    if sources.relations is None:
+        return _look_up(rows["clip_id"], sources.worse_copies)
+    return _look_up(track_of(rows), sources.relations)
 
 
 def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:

@@ -9,13 +9,13 @@ from typing import Literal
 
 from faceloom.shards._contents import carrying, checking, columns, erasing
 from faceloom.shards._format.analysis import ANALYSIS_FOLDER
-from faceloom.shards._format.captions import CAPTIONS_FOLDER, CAPTIONS_REPAIR, PROGRESS_FOLDER
+from faceloom.shards._format.captions import CAPTIONS_ADVICE, CAPTIONS_FOLDER, CAPTIONS_REPAIR, PROGRESS_FOLDER
 from faceloom.shards._format.card import CARD_NAME
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.inventory import INVENTORY_NAME, read_inventory
 from faceloom.shards._format.measures import MEASURES_FOLDER
 from faceloom.shards._format.people import PEOPLE_NAME, PEOPLE_REPAIR, read_people
-from faceloom.shards._format.prompts import PROMPTS_NAME, read_prompts
+from faceloom.shards._format.prompts import PROMPTS_ADVICE, PROMPTS_NAME, read_prompts
 from faceloom.shards._format.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, read_receipts
 from faceloom.shards._format.relations import RELATIONS_NAME, read_relations_table
 from faceloom.shards._format.replacing import NEXT_FOLDER
@@ -59,6 +59,8 @@ class Kind:
     """Whether ``build --reuse`` takes it over, makes its own, or does neither."""
     command: str = ""
     """The command that makes it for a finished dataset."""
+    advice: str = ""
+    """What the message about its loss says before the command."""
     required: str = ""
     """The pattern of its files, if readers must notice their loss. The inventory lists them."""
     columns: "Callable[[columns.Sources], Iterable[columns.Columns]] | None" = None
@@ -95,6 +97,7 @@ KINDS = (
         takedown=erasing.erase_rows,
         reuse="inherited",
         command=CAPTIONS_REPAIR,
+        advice=CAPTIONS_ADVICE,
         required=f"{CAPTIONS_FOLDER}/part-*.parquet",
         columns=columns.caption_columns,
         affects="samples",
@@ -147,6 +150,7 @@ KINDS = (
         repack=carrying.carry_trigger,
         takedown=NOTHING,
         reuse="inherited",
+        advice=PROMPTS_ADVICE,
         required=PROMPTS_NAME,
         affects="samples",
     ),

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.shards._contents.kinds import KINDS, Kind
+from faceloom.shards._format.decisions import DECISIONS_NAME, read_decisions
 from faceloom.shards._format.inventory import LostFile, expect_files, forget_files, has_file, read_inventory
 from faceloom.shards._format.people import has_choice, read_people
 from faceloom.shards._format.storage import file_names
@@ -33,7 +34,7 @@ def refuse_lost(root: Path, but: Collection[str] = ()) -> None:
     """
     for kind, file in find_lost(root, listing=not is_remote(root)):
         if kind.name not in but:
-            raise LostFile.of(root, file, kind.command)
+            raise LostFile.of(root, file, kind.command, kind.advice)
 
 
 def forget_lost(root: Path, name: str) -> list[str]:
@@ -41,6 +42,8 @@ def forget_lost(root: Path, name: str) -> list[str]:
     if name not in _REQUIRED:
         raise UserError(f"--forget {name}: give one of {', '.join(_REQUIRED)}")
     lost = [file for kind, file in find_lost(root) if kind.name == name]
+    if name == DECISIONS_NAME:
+        expect_files(root, decisions=0)
     forget_files(root, lost)
     return lost
 
@@ -48,7 +51,7 @@ def forget_lost(root: Path, name: str) -> list[str]:
 def take_inventory(root: Path) -> None:
     """List every required file that ``root`` has now. A killed run or an older version may have left some unlisted."""
     files = [file for kind in _REQUIRED.values() for file in _list_files(root, kind)]
-    expect_files(root, files, chosen=has_choice(read_people(root, ["chosen"])))
+    expect_files(root, files, chosen=has_choice(read_people(root, ["chosen"])), decisions=len(read_decisions(root)))
 
 
 def _list_files(root: Path, kind: Kind) -> set[str]:

@@ -19,6 +19,10 @@ from faceloom.shards.schema import decode_field, encode_field
 
 CAPTIONS_FOLDER, PROGRESS_FOLDER = "captions", "captions-in-progress"
 CAPTIONS_REPAIR = "captions"
+CAPTIONS_ADVICE = (
+    "get a build's own captions back with `verify --forget captions` and the same `build`; for others, add your --table or "
+    "--model when you "
+)
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),

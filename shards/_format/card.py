@@ -21,6 +21,7 @@ import yaml
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted as in_words
+from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
 from faceloom.shards._format.left_out import count_reasons, read_left_out
 from faceloom.shards._format.people import read_people
@@ -229,6 +230,8 @@ def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator
         )
     if not record.repacked and has_file(root, PROMPTS_NAME):
         lines.append("Captions and people are stored beside the tars.")
+    if record.repacked and any(each.action in ("caption", "name", "merge", "split") for each in read_decisions(root)):
+        lines.append("A review has changed captions or people since the tars were written.")
     if lines:
         yield _DIFFERENCE
         yield from lines

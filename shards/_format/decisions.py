@@ -10,8 +10,10 @@ import json
 import os
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cache, lru_cache
+from logging import getLogger
 from pathlib import Path
 from typing import Annotated, Literal, Self
 
@@ -19,7 +21,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError, model_valida
 
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.inventory import expect_files, find_bytes
+from faceloom.shards._format.inventory import LostFile, expect_files, find_bytes, read_inventory
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.storage import write_atomic
 
@@ -122,17 +124,29 @@ def deciding(root: Path, command: str) -> Lease:
 def read_decisions(root: Path) -> list[Decision]:
     """All decisions about the dataset ``root``, also those that were undone. A line that a kill has cut off is none.
 
-    Raises :class:`UserError` if the file is lost, or a line cannot be read.
+    Raises :class:`UserError` if the file is lost or cut short, or a line cannot be read.
     """
     path = root / DECISIONS_NAME
     try:
+        saved = read_inventory(root).decisions  # first, because a review may be adding one
         data = find_bytes(root, DECISIONS_NAME) or b""
     except OSError as error:
         raise UserError(f"{path} cannot be read ({error.strerror or error}); fix the permissions") from None
     try:
-        return list(_parsed(data))
+        found = list(_parsed(data))
     except ValueError as error:
         raise UserError(f"{path}, {error}") from None
+    if len(found) < saved:
+        fault = f"has {len(found):,} of the {saved:,} decisions that were saved"
+        if is_cut_off(data):
+            raise UserError(*LostFile.of(root, DECISIONS_NAME, fault=f"is cut short: it {fault}").args)
+        _warn_once(f"{path} {fault}; unless you deleted the others, restore it from a backup")
+    return found
+
+
+@cache
+def _warn_once(message: str) -> None:
+    getLogger("faceloom.shards.decisions").warning(message)
 
 
 @lru_cache(maxsize=1)
@@ -205,17 +219,20 @@ def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
     if not _ends_with_a_line(path):
         write_decisions(root, [*read_decisions(root), *decisions])
         return
-    expect_files(root, [DECISIONS_NAME])  # an older version may have begun the file
     with path.open("ab") as file:
         file.write(b"".join(decision.line() for decision in decisions))
         file.flush()
         os.fsync(file.fileno())
+    with suppress(UserError):  # the decisions are saved, so the reviewer must not be told otherwise
+        lines = set(map(bytes.strip, path.read_bytes().splitlines())) - {b""}
+        expect_files(root, [DECISIONS_NAME], decisions=len(lines))
 
 
 def write_decisions(root: Path, decisions: Iterable[Decision]) -> None:
     """Replace the file, whole or not at all."""
-    write_atomic(root / DECISIONS_NAME, b"".join(decision.line() for decision in decisions))
-    expect_files(root, [DECISIONS_NAME])
+    lines = [decision.line() for decision in decisions]
+    write_atomic(root / DECISIONS_NAME, b"".join(lines))
+    expect_files(root, [DECISIONS_NAME], decisions=len(lines))
 
 
 def _ends_with_a_line(path: Path) -> bool:

@@ -5,17 +5,20 @@ these files, because layers and training runs depend on its checksum. A file is 
 makes one look lost.
 """
 
+import fcntl
 import json
+import os
 import re
 import shlex
 from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated, BinaryIO
 
-from pydantic import StringConstraints
+from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.shards._format.record import SealedRecord
@@ -32,13 +35,15 @@ class LostFile(UserError):
     """A file that the dataset must have is missing."""
 
     @classmethod
-    def of(cls, root: Path, file: str, repair: str = "") -> "LostFile":
-        """``repair`` is the command that makes ``file`` again, such as ``people``, if there is one."""
+    def of(cls, root: Path, file: str, repair: str = "", advice: str = "", fault: str = "is missing") -> "LostFile":
+        """``repair`` is the command that makes ``file`` again, such as ``people``. ``advice`` is said before it."""
         dataset = shlex.quote(str(root))
-        remedy = f"to go on without it, run: faceloom verify {dataset} --forget {file.partition('/')[0]}"
-        if repair:
-            remedy = f"run: faceloom {repair} {dataset}"
-        return cls(f"{root / file} is missing; restore it from a backup, or {remedy}")
+        if b'"repacked_from"' in (_read(root, RECORD_NAME) or b""):  # it lacks what the repairs start from
+            repair, advice = "", "repack the original again, or "
+        command = f"run: faceloom {repair} {dataset}"
+        if not repair:
+            command = f"to accept the loss, run: faceloom verify {dataset} --forget {file.partition('/')[0]}"
+        return cls(f"{root / file} {fault}; restore it from a backup, or {advice}{command}")
 
 
 @dataclass(frozen=True)
@@ -47,6 +52,8 @@ class Inventory:
 
     files: frozenset[str] = frozenset()
     chosen: bool | None = None
+    decisions: int = 0
+    """How many were saved."""
 
     def under(self, name: str) -> list[str]:
         """The file ``name``, or the files in that folder, in order."""
@@ -56,6 +63,7 @@ class Inventory:
 class _Record(SealedRecord):
     files: tuple[Annotated[str, StringConstraints(pattern=r"^\w[\w.]*(/[^./][^/]*)?$")], ...]
     chosen: bool | None
+    decisions: int = Field(0, exclude_if=lambda count: not count)
 
 
 def read_inventory(root: Path) -> Inventory:
@@ -64,41 +72,61 @@ def read_inventory(root: Path) -> Inventory:
     return _infer(root) if data is None else _parse(data, root / INVENTORY_NAME)
 
 
-def expect_files(root: Path, files: Iterable[str] = (), *, chosen: bool | None = None) -> None:
-    """Add ``files``, which are written, to the inventory of ``root``. Raises :class:`UserError`."""
-    data = _read(root, INVENTORY_NAME)
-    before = _infer(root) if data is None else _parse(data, root / INVENTORY_NAME)
-    now = Inventory(before.files.union(files), before.chosen if chosen is None else chosen)
-    if now.files and (now != before or data is None):
-        write_inventory(root, now)
+def expect_files(
+    root: Path, files: Iterable[str] = (), *, chosen: bool | None = None, decisions: int | None = None
+) -> None:
+    """Add ``files``, which are written, to the inventory of ``root``, and set what else is given. Raises ``UserError``."""
+    with _locking(root):
+        before = read_inventory(root)
+        chosen, decisions = (
+            before.chosen if chosen is None else chosen,
+            before.decisions if decisions is None else decisions,
+        )
+        now = Inventory(before.files.union(files), chosen, decisions)
+        if now.files and (now != before or not has_file(root, INVENTORY_NAME)):
+            write_inventory(root, now)
 
 
 def forget_files(root: Path, files: Iterable[str]) -> None:
     """Take ``files`` out of the inventory of ``root``. Raises :class:`UserError`."""
-    before = read_inventory(root)
-    if (left := before.files.difference(files)) != before.files:
-        write_inventory(root, replace(before, files=left))
+    with _locking(root):
+        before = read_inventory(root)
+        if (left := before.files.difference(files)) != before.files:
+            write_inventory(root, replace(before, files=left))
 
 
 def write_inventory(root: Path, inventory: Inventory) -> None:
     """Replace the file, whole or not at all. Raises :class:`UserError`."""
-    _Record(files=tuple(sorted(_abbreviate(inventory.files))), chosen=inventory.chosen).write(root / INVENTORY_NAME)
+    files = tuple(sorted(_abbreviate(inventory.files)))
+    _Record(files=files, chosen=inventory.chosen, decisions=inventory.decisions).write(root / INVENTORY_NAME)
 
 
-def find_file(root: Path, file: str, repair: str = "") -> Path | BinaryIO | None:
+@contextmanager
+def _locking(root: Path) -> Iterator[None]:
+    """The writers hold different leases. Where a folder cannot be locked, the next build lists what a race has left out."""
+    with ExitStack() as held:
+        if not is_remote(root):
+            with suppress(OSError):
+                held.callback(os.close, descriptor := os.open(root, os.O_RDONLY))
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+                held.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)  # a child that is forked meanwhile would keep it
+        yield
+
+
+def find_file(root: Path, file: str, repair: str = "", advice: str = "") -> Path | BinaryIO | None:
     """Like :func:`open_if_there`, but raises :class:`LostFile` if the dataset must have ``file``."""
     source = open_if_there(root, file)
     if source is None and file in read_inventory(root).files:
         # Another command may have written and listed it just now.
         source = open_if_there(root, file)
         if source is None:
-            raise LostFile.of(root, file, repair)
+            raise LostFile.of(root, file, repair, advice)
     return source
 
 
-def find_bytes(root: Path, file: str) -> bytes | None:
+def find_bytes(root: Path, file: str, advice: str = "") -> bytes | None:
     """The content of :func:`find_file`."""
-    return _content(find_file(root, file))
+    return _content(find_file(root, file, advice=advice))
 
 
 def open_if_there(root: Path, file: str) -> Path | BinaryIO | None:
@@ -154,7 +182,7 @@ def _parse(data: bytes, path: Path) -> Inventory:
             files.update(f"{run[1]}/{part_name(part)}.parquet" for part in range(int(run[2]), int(run[3]) + 1))
         else:
             files.add(entry)
-    return Inventory(frozenset(files), record.chosen)
+    return Inventory(frozenset(files), record.chosen, record.decisions)
 
 
 def _abbreviate(files: frozenset[str]) -> Iterator[str]:

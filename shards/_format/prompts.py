@@ -10,6 +10,7 @@ from faceloom.shards._format.inventory import expect_files, find_bytes
 from faceloom.shards._format.record import SealedRecord
 
 PROMPTS_NAME = "prompts.json"
+PROMPTS_ADVICE = "give `build` its --caption, --trigger and --captioner again, or "
 
 
 class PromptsRecord(SealedRecord):
@@ -28,7 +29,7 @@ def read_prompts(root: Path) -> PromptsRecord | None:
     """The record of the dataset ``root``, if it has one. Raises :class:`UserError` if it cannot be read."""
     path = root / PROMPTS_NAME
     try:
-        if (data := find_bytes(root, PROMPTS_NAME)) is None:
+        if (data := find_bytes(root, PROMPTS_NAME, PROMPTS_ADVICE)) is None:
             return None
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror or error}; fix its permissions") from None

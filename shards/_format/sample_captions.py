@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from faceloom.shards._format.captions import CAPTIONS_REPAIR, Caption, captions_file, find_captions
+from faceloom.shards._format.captions import CAPTIONS_ADVICE, CAPTIONS_REPAIR, Caption, captions_file, find_captions
 from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._format.places import read_samples
@@ -32,7 +32,7 @@ class SampleCaptions:
         """The captions of ``part`` by clip id. Labels count only for the given ``rows`` of its ledger."""
         stored = find_captions(self._root, part)
         if stored is None and captions_file(part) in self._expected:
-            raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR)
+            raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
         labels = {row["clip_id"]: Caption(text, FROM_LABEL) for row in rows if (text := parse_label(row.get("labels")))}
         return {clip: each for clip, each in (labels | (stored or {}) | self._reviewers(part)).items() if each.text}
 

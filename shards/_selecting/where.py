@@ -9,8 +9,9 @@ import pyarrow as pa
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format import relations
+from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.measures import mentions
-from faceloom.shards._format.worse_copies import base_of
+from faceloom.shards._format.worse_copies import COPIES_NAME, base_of
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards._selecting.sample_view import SampleView, people_hint, visible_columns
 
@@ -25,7 +26,9 @@ def select_ids(table: SampleTable, where: str) -> pa.Array:
     if mentions(where, relations.COLUMNS):
         remedy = f"run: faceloom copies {table.root}"
         if (found := table.sources.relations) is None:
-            logger.warning("copy_of and person_group are null until copies are looked for; %s", remedy)
+            for name in relations.COLUMNS:
+                if mentions(where, [name]) and not (name == "copy_of" and has_file(table.root, COPIES_NAME)):
+                    logger.warning("%s is null until copies are looked for; %s", name, remedy)
         elif base_of(found) != table.record.checksum:
             raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
     view = SampleView(table, visible_columns(table, where), "stored")

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
+from faceloom.building._contents import record_contents
 from faceloom.building._decisions.steps import bring_decisions, count_drops
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
@@ -49,6 +50,7 @@ def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, n
     assert bring_decisions(new, old) == [f"took over 1 decision from {old}"]
     assert (dropped_times(new), files(old)) == ([("a", 5), ("a", 9)], before)
     assert "leave out 2 samples dropped in review" in count_drops(new)[0]
+    record_contents(new, exported=False)
     assert "(2 dropped in review)" in (new / "README.md").read_text()
     undone = undo(new, drop)
     with deciding(new, "review"):

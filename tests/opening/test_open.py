@@ -3,6 +3,8 @@
 import json
 import pickle
 import shutil
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -14,7 +16,7 @@ from torch.utils.data import DataLoader
 import faceloom
 from faceloom.curation.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.shards._contents import table
+from faceloom.shards._contents import columns, table
 from faceloom.shards._contents.presence import take_inventory
 from faceloom.shards._format.captions import Caption, write_captions
 from faceloom.shards._format.inventory import expect_files, read_inventory
@@ -28,6 +30,7 @@ from tests.s3 import error
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person
 from tests.shards.layered import add_latents, latent_values
+from tests.shards.test_best_copies import CAMERA, PROXY, built
 
 RELEASED = Path(__file__).parents[1] / "released"
 
@@ -84,7 +87,7 @@ def test_an_unfinished_build_has_a_table_but_no_stream(tmp_path):
 def test_a_released_build_without_an_inventory_misses_its_files(tmp_path, name):
     unpack(RELEASED / "c807b59b.tar.xz", tmp_path)
     (tmp_path / "reviewed/dataset" / name).unlink()
-    with pytest.raises(UserError, match=f"{name} is missing; restore it from a backup, or run: faceloom "):
+    with pytest.raises(UserError, match=f"{name} is missing; restore it from a backup, or .*run: faceloom "):
         faceloom.open(tmp_path / "reviewed")
 
 
@@ -95,10 +98,50 @@ def test_the_inventory_of_many_parts_stays_small(tmp_path):
     assert (tmp_path / "inventory.json").stat().st_size < 400
 
 
+def test_writers_of_the_inventory_lose_no_entry(tmp_path):
+    names = {f"file{number}" for number in range(40)}
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda name: expect_files(tmp_path, [name]), names))
+    assert read_inventory(tmp_path).files == names
+
+
+def test_decisions_that_were_cut_short_stop_readers_and_reviewers(show, run, caplog):
+    decide(show, "drop", "cy.mp4")
+    decide(show, "drop", "dee.mp4")
+    file, opened = show / "decisions.jsonl", faceloom.open(show)
+    whole = file.read_bytes()
+    file.write_bytes(whole.splitlines(keepends=True)[0])  # a user's edit
+    assert opened.count() == 11
+    assert caplog.text.count("has 1 of the 2 decisions that were saved; unless you deleted") == 1
+    file.write_bytes(whole[:-20])
+    for use in (opened.samples, lambda: decide(show, "keep", "panel.mp4")):
+        with pytest.raises(UserError, match=r"cut short: it has \d of the 2 decisions .* --forget decisions.jsonl"):
+            use()
+    assert run("verify", show)[0] == 1
+    assert run("verify", show, "--forget", "decisions.jsonl")[0] == 0
+    assert opened.count() == 11
+
+
+def test_copy_of_has_the_copies_that_a_build_has_found(tmp_path):
+    opened = faceloom.open(built(tmp_path / "set", CAMERA, PROXY))
+    camera, _ = ids(opened, scope="stored")
+    assert opened.sql("SELECT copy_of FROM ledger ORDER BY part")[0].to_pylist() == [None, camera]
+    assert ids(opened, where="copy_of IS NULL", scope="stored") == [camera]
+
+
+def test_ranks_take_equally_many_steps_on_few_samples(show):
+    stream = partial(faceloom.open(show).webdataset, [], where="person = 'bo'")
+    for rank in range(2):
+        assert len(keys(DataLoader(stream(rank=rank, world=2).with_epoch(5), None, num_workers=2))) == 5
+    with pytest.raises(UserError, match="3 samples cannot be split over 4 ranks"):
+        keys(stream(rank=3, world=4))
+
+
 def test_batches_add_up_to_the_table(show, monkeypatch):
     decide_person(show, "drop", "cy")
     whole = faceloom.open(show).samples(["person", "part"], where="person != 'bo'")
     monkeypatch.setattr(table, "_BATCH_ROWS", 1)
+    monkeypatch.setattr(columns, "_SEARCH_RATIO", 0.01)
     batches = list(faceloom.open(show).batches(["person", "part"], where="person != 'bo'"))
     assert [batch["person"].to_pylist() for batch in batches if len(batch)] == [["anna"] * 6, ["dee"] * 2]
     assert pa.Table.from_batches(batches) == whole
@@ -167,6 +210,10 @@ def test_a_remote_build_is_read_by_range_and_needs_no_listing(show, s3, tmp_path
     url, local = s3.put_folder(show.parent, "show"), faceloom.open(show)
     query = "SELECT person, caption, left_out FROM ledger ORDER BY clip_id"
     assert faceloom.open(url).sql(query) == local.sql(query)
+    workers = DataLoader(
+        faceloom.open(url).webdataset([]), None, num_workers=2, multiprocessing_context="fork", timeout=90
+    )
+    assert sorted(keys(workers)) == sorted(ids(local))
     absent = r"list-type|(copies|relations)\.parquet|prompts\.json|layers/|captions/part-0000[01]|show/dataset\.json"
     with s3.fault(absent, error("403 Forbidden", "AccessDenied")):
         remote = faceloom.open(url)

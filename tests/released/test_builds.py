@@ -41,7 +41,7 @@ def files(folder, pattern="*"):
     return {path.relative_to(folder): path.read_bytes() for path in found}
 
 
-def test_a_finished_build_is_intact_and_its_command_only_writes_the_audit_page_again(run):
+def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_and_inventory(run):
     page = FINISHED / "audit.html"
     written = page.stat().st_mtime_ns
     before = files(DATASET) | files(FINISHED, "*.mp4")
@@ -49,7 +49,8 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_the_audit_page_a
     assert "every file is intact" in done(run("verify", DATASET))
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
 
-    assert files(DATASET) | files(FINISHED, "*.mp4") == before
+    after = files(DATASET) | files(FINISHED, "*.mp4")
+    assert {str(name) for name, _ in after.items() ^ before.items()} <= {"README.md", "inventory.json"}
     assert page.stat().st_mtime_ns > written
     assert "third.mp4" in page.read_text()
 

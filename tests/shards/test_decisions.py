@@ -17,6 +17,7 @@ from faceloom.shards._format.decisions import (
     in_force,
     read_decisions,
 )
+from faceloom.shards._format.inventory import expect_files
 from faceloom.shards._format.places import SAMPLES, Places
 from faceloom.shards._format.verdicts import Judge
 
@@ -51,6 +52,7 @@ def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_pa
     first, second, third = (said("caption", at(-0.5, 1e-7), text=TEXT) for _ in range(3))
     line = second.line()
     for length in range(len(line)):
+        expect_files(tmp_path, decisions=1)  # a decision is counted after its line is saved
         for zeros in (b"", bytes(9)):
             (tmp_path / DECISIONS_NAME).write_bytes(first.line() + line[:length] + zeros)
             whole = [first, second] if length == len(line) - 1 else [first]
@@ -59,6 +61,7 @@ def test_a_kill_at_any_byte_costs_at_most_the_line_that_was_being_written(tmp_pa
             append_decisions(tmp_path, [third])
             assert read_decisions(tmp_path) == [*whole, third]
     for rest in (b"", b"{", bytes(40)):
+        expect_files(tmp_path, decisions=0)
         (tmp_path / DECISIONS_NAME).write_bytes(rest)
         append_decisions(tmp_path, [third])
         assert read_decisions(tmp_path) == [third]

@@ -107,7 +107,11 @@ def of_ledger(root):
 
 
 def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(dataset, run):
-    assert of_ledger(dataset) == (("talk.mp4", None, None), ("gone.mp4", None, None), ("smile.mp4", None, None))
+    assert of_ledger(dataset) == (
+        ("talk.mp4", None, None),
+        ("gone.mp4", None, None),
+        ("smile.mp4", "Ann smiles", "label"),
+    )
     before = verify(dataset)
     code, told, _ = run("captions", dataset)
     assert (code, told) == (0, "2 samples have a caption: 1 measured, 1 label\n")

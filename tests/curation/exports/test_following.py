@@ -26,7 +26,7 @@ from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.captions import read_captions
-from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, append_decisions, deciding
+from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, append_decisions, deciding, write_decisions
 from faceloom.shards._format.left_out import DROPPED
 from faceloom.shards._format.places import place_of, read_samples
 from faceloom.shards._removing.takedown import Request
@@ -223,7 +223,7 @@ def test_only_a_clip_that_has_no_files_is_cut(tmp_path, footage, cut):
     video_of(out, lost.id).unlink()
     decide(dataset, "keep", never.id, lost.id)
     assert (update_export(dataset, out)[0], cut) == ("2 clips cut", ["Ray", never.id, lost.id])
-    (dataset / DECISIONS_NAME).write_text("")
+    write_decisions(dataset, [])
     assert (update_export(dataset, out)[0], len(cut)) == ("1 clip brought back", 3)
     assert prompts(out) == dict.fromkeys([never.id, lost.id, aside.id], CAPTION) | {edited.id: "mine"}
 
@@ -405,7 +405,7 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     undo(dataset, late)
     decide(dataset, "drop", samples[1].id)
     assert follow_beside(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
-    (dataset / DECISIONS_NAME).write_text("")
+    write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
     (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, dataset, out))).run({})
     assert runner._copied == 3
