@@ -1,6 +1,5 @@
 """The columns that the files beside the ledger add to the table of samples. A file is read when its columns are."""
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -10,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards._format import captions, people, relations
+from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.left_out import SCHEMA, read_dropped, read_left_out
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_values
 from faceloom.shards._format.sample_captions import SampleCaptions
@@ -20,7 +20,6 @@ from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
 
 LEFT_OUT, PROMPT = "left_out", "prompt"
-_SEARCH_RATIO = 2000
 KEYS = ("clip_id", "of_clip", "track", "outcome", "labels")
 """The columns of the ledger by which the others are joined."""
 
@@ -42,12 +41,13 @@ class Sources:
     @cached_property
     def people(self) -> pa.Table:
         """The person of each ``track``."""
-        return people.read_people(self.root, ["track", *people.COLUMNS]).filter(pc.field("track").is_valid())
+        lanes = people.read_people(self.root, ["track", *people.COLUMNS])
+        return lanes.filter(lanes["track"].is_valid()).combine_chunks()
 
     @cached_property
-    def sorted_people(self) -> pa.Table:
-        """The same in the order of the tracks."""
-        return self.people.sort_by("track").combine_chunks()
+    def tracks(self) -> IdIndex:
+        """Finds the rows of :attr:`people`."""
+        return IdIndex(self.people["track"])
 
     @cached_property
     def worse_copies(self) -> pa.Table:
@@ -134,16 +134,7 @@ def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
 
 
 def _read_people(sources: Sources, rows: pa.Table) -> pa.Table:
-    tracks, known = track_of(rows), sources.people
-    if (
-        0 < len(tracks) * _SEARCH_RATIO < len(known)
-    ):  # a loader asks for each shard, and must not scan all tracks each time
-        known, keys = sources.sorted_people, sources.sorted_people["track"]
-        places = [
-            bisect_left(keys, each, hi=len(keys) - 1, key=pa.StringScalar.as_py) for each in set(tracks.to_pylist())
-        ]
-        known = known.take(places)
-    return _look_up(tracks, known)
+    return sources.people.take(sources.tracks.find(track_of(rows)))
 
 
 def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:

@@ -19,6 +19,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import part_name
 
@@ -95,8 +96,9 @@ def read_signatures(root: Path, columns: Sequence[str] = tuple(SCHEMA.names)) ->
 
 def copy_signatures(source: Path, out: Path, clip_ids: pa.Array) -> None:
     """Copy the signatures of these clips to another dataset."""
+    wanted = IdIndex(clip_ids)
     for part, table in enumerate(read_signatures(source)):
-        chosen = table.filter(pc.is_in(table["clip_id"], clip_ids))
+        chosen = table.filter(wanted.find(table["clip_id"]).is_valid())
         if len(chosen):
             _write(out, part, chosen)
 
@@ -127,11 +129,11 @@ def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple
         persons: dict[int, tuple[list[npt.NDArray[np.int64]], _Rows]] = {}
         order, before, count = [np.empty(0, np.int64)], 0, 0
         for root, ids in zip(roots, clips, strict=True):
-            missing = np.ones(len(ids), bool)
+            missing, index = np.ones(len(ids), bool), IdIndex(ids)
             for table in read_signatures(root):
                 # Those of an earlier form have fewer looks than motions.
                 table = table.filter(_even(table))
-                at = pc.index_in(table["clip_id"], ids)
+                at = index.find(table["clip_id"])
                 table, at = table.filter(pc.is_valid(at)), at.drop_null().to_numpy()
                 faces.add(table["faces"], 8)
                 motion.add(table["motion"], MOTIONS)

@@ -16,7 +16,7 @@ from torch.utils.data import DataLoader
 import faceloom
 from faceloom.curation.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.shards._contents import columns, table
+from faceloom.shards._contents import table
 from faceloom.shards._contents.presence import take_inventory
 from faceloom.shards._format.captions import Caption, write_captions
 from faceloom.shards._format.inventory import expect_files, read_inventory
@@ -141,7 +141,6 @@ def test_batches_add_up_to_the_table(show, monkeypatch):
     decide_person(show, "drop", "cy")
     whole = faceloom.open(show).samples(["person", "part"], where="person != 'bo'")
     monkeypatch.setattr(table, "_BATCH_ROWS", 1)
-    monkeypatch.setattr(columns, "_SEARCH_RATIO", 0.01)
     batches = list(faceloom.open(show).batches(["person", "part"], where="person != 'bo'"))
     assert [batch["person"].to_pylist() for batch in batches if len(batch)] == [["anna"] * 6, ["dee"] * 2]
     assert pa.Table.from_batches(batches) == whole
