@@ -37,14 +37,15 @@ from faceloom.curation.rules.statistics import Statistic, own_statistics, own_te
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
 from faceloom.errors import UserError
 from faceloom.runtime._service import Service
-from faceloom.runtime.engine import Engine
+from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
-from faceloom.shards._format.analysis import analysis_folders, remove_analysis, write_analysis
+from faceloom.shards._format.analysis import analysis_folders, remove_analysis, remove_uncommitted, write_analysis
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.signatures import SIGNATURE_FOLDER, Signature, write_signatures
 from faceloom.shards._format.storage import _table_bytes, read_bytes, remove_temporaries
@@ -52,7 +53,7 @@ from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, ledger_path
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage.location import location
+from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import StorageConfig, attempts
 
 _BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
@@ -78,6 +79,7 @@ class Runner:
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
         self._undecided_s: dict[str, float] = {}
         self._measuring: Service | None = None
+        self._attempted: set[int] = set()
 
     def run(self) -> Progress:
         """Decide every block that has no ledger fragment, then mark the dataset as complete. Returns the final progress.
@@ -98,9 +100,9 @@ class Runner:
         # Between this driver's preflight and its lease, another driver may have committed more blocks.
         plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
         self.progress.decided = _clips_done(plan)
-        folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
-        for folder in (plan.out, *(plan.out / name for name in folders), *analysis_folders(plan.out)):
-            remove_temporaries(folder)
+        remove_temporaries(plan.out)
+        self._remove_unfinished_writes()
+        remove_uncommitted(plan.out, set(committed_parts(plan.out)))
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
         if plan._pieces is not None:
@@ -112,7 +114,14 @@ class Runner:
             with self._measuring or nullcontext():
                 self.engine().run()
         self._watch.check()
+        self._remove_unfinished_writes()  # a writer may have died with its node
         self._seal()
+
+    def _remove_unfinished_writes(self) -> None:
+        if not is_remote(out := self._plan.out):
+            folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
+            for folder in (*(out / name for name in folders), *analysis_folders(out)):
+                remove_temporaries(folder)
 
     def _measure_service(self) -> Service | None:
         config = self._plan.config
@@ -226,8 +235,19 @@ class Runner:
         root, config = str(self._plan.out.absolute()), self._plan.config
         encoder = self._plan.record.fingerprints.get("face_tokens")
         share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
+        fresh = block not in self._attempted
+        self._attempted.add(block)
         return _write_block.remote(
-            root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config), share
+            root,
+            block,
+            decisions,
+            samples,
+            run,
+            config.storage,
+            own_statistics(config),
+            own_texts(config),
+            share,
+            fresh,
         )
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
@@ -322,8 +342,7 @@ def _signatures(decisions: list[Decision]) -> dict[str, Signature]:
     }
 
 
-# The pools may reserve all CPUs, so a writer that asked for one might never be scheduled.
-@ray.remote(num_cpus=0)
+@ray.remote(**_WRITER_OPTIONS)
 def _write_block(
     root: str,
     part: int,
@@ -334,10 +353,12 @@ def _write_block(
     own: Sequence[Statistic] = (),
     texts: Mapping[str, str] | None = None,
     share: Callable[..., Iterator[tuple[str, Fields]]] | None = None,
+    fresh: bool = False,
 ) -> int:
     """Write the files of one block, the ledger fragment last. Returns the size of the shard in bytes.
 
-    Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens.
+    Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens. A ``fresh`` block has no
+    analysis from an earlier attempt.
     """
     kept = [decision.clip.clip_id for decision in decisions if isinstance(decision.outcome, Kept)]
     folder, refs = location(root), dict(zip(kept, samples, strict=True))
@@ -348,8 +369,8 @@ def _write_block(
         write_signatures(folder, part, list(_signatures(decisions).items()))
         if analysed := [each._analysis for each in decisions if each._analysis is not None]:
             fragment = _table_bytes(_fragment(decisions, run, own, texts))
-            write_analysis(folder, part, (ray.get(tables) or {} for tables in analysed), fragment)
-        else:
-            remove_analysis(folder, part)  # of a run that was killed before it committed this block
+            write_analysis(folder, part, (ray.get(tables) or {} for tables in analysed), fragment, fresh=fresh)
+        elif not fresh:
+            remove_analysis(folder, part)
         write_fragment(folder, part, decisions, run, own, texts)
     return layer.bytes

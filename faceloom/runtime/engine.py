@@ -37,7 +37,9 @@ logger = getLogger("faceloom.engine")
 _LOSSES = 2
 _NODES = 3
 _GPU_FAULTS = 20
-_WRITERS = 2
+_WRITERS_PER_NODE = 2
+_WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
+"""For the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might never start."""
 _TICK_S = 0.5
 _RESIZE_S = 5.0
 _STARVED_S = 30.0
@@ -131,6 +133,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._complete: deque[Block[ItemT, ResultT]] = deque()
         self._writing: dict[ray.ObjectRef, Block[ItemT, ResultT]] = {}
         self._resources: dict[str, float] = {}
+        self._nodes = 1
         self._starved: dict[str, float] = {}
         self._all_opened = False
         self._ticked = self._resized = 0.0
@@ -158,7 +161,7 @@ class Engine(Generic[ItemT, ResultT]):
         return [ref for pool in self._pools for ref in pool.starting]
 
     def _make_pools(self, on_demand: bool) -> None:
-        self._resources = ray.cluster_resources()
+        self._resources, self._nodes = ray.cluster_resources(), _count_nodes()
         may_wait = self._places_are_safe([spec.workers for spec in self._specs])
         # Back to front: if not all workers fit, an earlier pool must not take the last place from a later one.
         for spec in reversed(self._specs):
@@ -170,7 +173,7 @@ class Engine(Generic[ItemT, ResultT]):
         Among several nodes, the first pool might take the CPUs of just those that have GPUs.
         """
         fit = all(amount <= self._resources.get(kind, 0.0) + 1e-6 for kind, amount in self._asked(sizes).items())
-        return fit and sum(node["Alive"] for node in ray.nodes()) == 1
+        return fit and self._nodes == 1
 
     def _asked(self, sizes: Sequence[int]) -> dict[str, float]:
         """What pools of these sizes need together, by resource."""
@@ -228,7 +231,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _follow_cluster(self) -> None:
         """Adjust the number of workers when nodes have joined or left."""
-        resources = ray.cluster_resources()
+        resources, self._nodes = ray.cluster_resources(), _count_nodes()
         before, self._resources = self._resources, resources
         kinds = {kind for spec in self._specs for kind in spec.needs}
         if self._sizes is None or all(resources.get(kind, 0.0) == before.get(kind, 0.0) for kind in kinds):
@@ -465,7 +468,7 @@ class Engine(Generic[ItemT, ResultT]):
         return self._procedure.verdict(case.results[0]).label
 
     def _write_complete(self) -> None:
-        while self._complete and len(self._writing) < _WRITERS:
+        while self._complete and len(self._writing) < _WRITERS_PER_NODE * self._nodes:
             block = self._complete.popleft()
             del self._open[block.number]
             results = [case.results[part] for case in block.cases for part in sorted(case.results)]
@@ -513,3 +516,7 @@ class Engine(Generic[ItemT, ResultT]):
         progress.pace.note(progress.decided, now)
         progress._footage_pace.note(progress._decided_s, now)
         self._report(progress)
+
+
+def _count_nodes() -> int:
+    return sum(node["Alive"] for node in ray.nodes())

@@ -13,7 +13,7 @@ import ray
 
 from faceloom.errors import UserError
 from faceloom.runtime._runner import Runner, unwritable
-from faceloom.runtime.engine import Engine
+from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.progress import Progress
 from faceloom.shards._deriving.layer_ledger import write_fragment
@@ -70,6 +70,7 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
         if len(plan.done) < len(plan.parts):
             self._engine().run()
         self._watch.check()
+        self._remove_temporaries()  # a writer may have died with its node
         self._seal()
 
     def identity(self, sample: BaseSample) -> str:
@@ -120,5 +121,4 @@ def _write_part(
     return made.bytes
 
 
-# The pool may reserve all CPUs, and a writer that needed one of its own might never be scheduled.
-_write_part_task: Any = ray.remote(num_cpus=0)(_write_part)
+_write_part_task: Any = ray.remote(**_WRITER_OPTIONS)(_write_part)

@@ -87,14 +87,25 @@ def remove_analysis(root: Path, part: int) -> None:
         _remove_tables(root, part, [folder.name for folder in folders[1:]])
 
 
+def remove_uncommitted(root: Path, committed: Collection[int]) -> None:
+    """Delete the analysis of all other blocks, the records first. Nobody may be writing one."""
+    for folder in analysis_folders(root):
+        for path in (folder / name for name in file_names(folder)):
+            if (part := part_of(path)) is not None and part not in committed:
+                path.unlink(missing_ok=True)
+
+
 def _remove_tables(root: Path, part: int, names: Iterable[str]) -> None:
     for name in names:
         with suppress(NotADirectoryError):  # somebody's file, not a table's folder
             table_path(root, name, part).unlink(missing_ok=True)
 
 
-def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: bytes) -> None:
-    """Write the analysis of block ``part``, whose ledger ``fragment`` has these bytes. ``clips`` are taken one at a time."""
+def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: bytes, *, fresh: bool = False) -> None:
+    """Write the analysis of block ``part``, whose ledger ``fragment`` has these bytes. ``clips`` are taken one at a time.
+
+    Unless the block is known to be ``fresh``, the whole folder is listed to remove the tables of an earlier attempt.
+    """
     buffers: dict[str, pa.BufferOutputStream] = {}
     writers: dict[str, pq.ParquetWriter] = {}
     for tables in clips:
@@ -108,8 +119,8 @@ def write_analysis(root: Path, part: int, clips: Iterable[Tables], fragment: byt
     for name, writer in sorted(writers.items()):
         writer.close()
         hashes[name] = _write_table(root, name, part, buffers.pop(name))
-    # An earlier attempt at this block may have written other tables.
-    _remove_tables(root, part, {folder.name for folder in analysis_folders(root)[1:]} - hashes.keys())
+    if not fresh:
+        _remove_tables(root, part, {folder.name for folder in analysis_folders(root)[1:]} - hashes.keys())
     _write_record(root, part, hashes, _sha256(fragment))
 
 

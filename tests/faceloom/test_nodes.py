@@ -8,6 +8,7 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
+from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
@@ -54,6 +55,20 @@ def test_items_of_a_lost_node_are_nobodys_fault_however_often_it_happens(cluster
     assert chain.block(0) == "['a:None', 'b:None'] [['a'], ['b']]"
     assert progress.losses == {"work: NodeLost": 2}
     assert len(set(chain.processes("work", "a"))) == 3
+
+
+def test_writers_grow_with_the_nodes_and_run_on_all_of_them(cluster: Cluster, tmp_path: Path) -> None:
+    @ray.remote(**_WRITER_OPTIONS)
+    def write_together(block):
+        (tmp_path / f"writer {block}").touch()
+        wait_for(lambda: len(list(tmp_path.glob("writer *"))) == 4, 60)
+        return ray.get_runtime_context().get_node_id()
+
+    add_node(cluster, 1)
+    chain = Chain(tmp_path)
+    chain.write = lambda block, *_: write_together.remote(block)
+    run(chain, *([Item(name)] for name in "abcd"))
+    assert len({node for _, node in chain.blocks}) == 2
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ import pytest
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.shards._format.analysis import BlockAnalysis, record_path, table_path, write_analysis
+from faceloom.shards._format.analysis import BlockAnalysis, record_path, remove_uncommitted, table_path, write_analysis
 from faceloom.shards._format.receipts import read_receipts
 from faceloom.shards._format.storage import write_table
 from faceloom.shards._removing.takedown import Request
@@ -148,6 +148,15 @@ def test_a_block_that_is_written_again_keeps_no_table_of_before(root):
     write_analysis(root, 1, [{"census": tables_of("c")["census"]}], ledger_path(root, 1).read_bytes())
     assert not (root / TRACKS).exists()
     assert verify(root) == []
+
+
+def test_a_run_clears_the_analysis_of_uncommitted_blocks_and_nothing_else(root):
+    (root / "analysis/notes").write_text("mine")
+    before = files(root)
+    write_analysis(root, 7, [tables_of("c")], b"never committed", fresh=True)
+    assert files(root) != before
+    remove_uncommitted(root, range(len(BLOCKS)))
+    assert files(root) == before
 
 
 def test_a_source_that_loses_a_row_loses_its_analysis_in_every_block(root, run):
