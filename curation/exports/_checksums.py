@@ -41,6 +41,10 @@ class Checksums:
         parts = [] if earlier_dataset is None or earlier_export is None else _files(earlier_dataset, earlier_export)
         return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks())
 
+    def remove_unfinished_writes(self) -> None:
+        """Delete what a killed export has left among the checksums."""
+        remove_temporaries(table_path(self.dataset, EXPORT_TABLE, 0).parent)
+
     def write(self, part: int, cuts: Sequence[Cut], staying: Collection[str] = ()) -> None:
         """Store those of one part, if it has an analysis. The clips ``staying`` were cut earlier, and keep theirs."""
         if not record_path(self.dataset, part).is_file():
@@ -55,7 +59,6 @@ class Checksums:
         if hashes := set(map(digest, staying)):
             with suppress(*_UNREADABLE):
                 rows += [row for row in _stored(self.dataset, part) if row["clip"] in hashes]
-        remove_temporaries(path.parent)
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 
 

@@ -20,7 +20,7 @@ from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
 from faceloom.shards._format.storage import remove_temporaries
-from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
@@ -56,6 +56,8 @@ class ExportRunner(Runner[KeptClip, Cut]):
         with self._watch:
             if not all(fragment_path(plan.out, part).is_file() for part in plan.done):
                 raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
+            if self._checksums is not None:
+                self._checksums.remove_unfinished_writes()
             try:
                 # Only when a better clip has been cut is it known whether its copy is needed.
                 while self._follow_dataset():
@@ -130,7 +132,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
         earlier = self._checksums and ray.put(self._checksums.earlier)
-        how = plan.target, plan.record.lengths, StorageConfig(), plan.shapes, earlier, plan.max_repeated_share
+        how = plan.target, plan.record.lengths, current().config, plan.shapes, earlier, plan.max_repeated_share
         start = partial(worker.remote, *folders, *how)
         return self._one_pool(
             "export",

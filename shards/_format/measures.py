@@ -19,6 +19,7 @@ from pydantic import StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
+from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards._format.storage import (
@@ -128,7 +129,7 @@ def measure_lease(root: Path, name: str) -> Lease:
 def find_measure(root: Path, name: str) -> MeasureRecord | None:
     """The record of ``measures/name``, if there is one. Raises :class:`UserError` if it is damaged."""
     folder = root / MEASURES_FOLDER / name
-    if RECORD_NAME not in file_names(folder):
+    if not has_file(root, f"{MEASURES_FOLDER}/{name}/{RECORD_NAME}"):
         return None
     path, remedy = folder / RECORD_NAME, _start_over(folder)
     record = MeasureRecord.from_bytes(read_bytes(path), path, remedy)

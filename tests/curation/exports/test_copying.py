@@ -2,18 +2,19 @@
 
 import shutil
 from dataclasses import replace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
-from faceloom.curation.exports import cutting
+from faceloom.curation.exports import cutting, run
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports.outcomes import fragment_path, write_fragment
 from faceloom.curation.exports.plan import prepare
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.shards._format.analysis import EXPORT_TABLE, table_path, write_analysis
-from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.transfers import StorageConfig, attempts
 from tests import videos
 from tests.curation.exports.test_exports import dataset_of
 
@@ -108,3 +109,11 @@ def test_what_is_in_doubt_is_encoded_again(old, tmp_path, damage):
     (tmp_path / "new").mkdir()
 
     assert again(folder, tmp_path / "new") == (False, old[1])
+
+
+def test_export_workers_get_the_storage_settings_of_their_build(tmp_path, monkeypatch):
+    runner = run.ExportRunner(prepare(build(tmp_path), tmp_path / "export", "musubi", 5, CAPTION), print)
+    monkeypatch.setattr(run, "CutWorker", worker := Mock())
+    with attempts(settings := StorageConfig(source_mib=9000)):
+        runner._engine({"CPU": 2})._specs[0].create()
+    assert settings in worker.options().remote.call_args.args
