@@ -127,7 +127,8 @@ class TooLarge(Exception):
 def read_bytes(path: Path, start: int | None = None, stop: int | None = None) -> bytes:
     """Read a remote file, or its bytes from ``start`` to ``stop``, as far as there are any."""
     system, key = _split(path)
-    more = plain(system)
+    # With more than one connection, s3fs first asks for the size.
+    more = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
     data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **more)))
     if start is not None and stop is not None and len(data) > stop - start:
         _warn_of_whole_files(str(path.parent))

@@ -122,7 +122,19 @@ def _feature(field: Field) -> dict[str, Any]:
 
 
 def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
-    sources, rules = _counts(root, record)
+    downloads, tracks = Counter[tuple[str, str]](), []
+
+    def read_ledger() -> Iterator[pa.Table]:
+        for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
+            with pq.ParquetFile(source) as file:
+                table = file.read(columns=[*_COLUMNS, "labels"])
+            kept = table.filter(pc.equal(table["outcome"], "kept"))
+            downloads.update(_downloads(kept))
+            if len(people):
+                tracks.append(track_of(kept))
+            yield table.select([name for name in _COLUMNS if name in table.column_names])
+
+    sources, rules = _counts(read_ledger(), record)
     total = sum(sources.values(), Counter[str]())
     yield "# Portrait video clips\n"
     yield f"Curated with Faceloom. Each sample shows one person in {FRAMES} frames of {HEIGHT}×{WIDTH} px.\n"
@@ -145,12 +157,12 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     if len(sources) > 1:
         rows.append((f"all {len(sources):,}", "", *(total[name] for name in counted)))
     yield from _table(("source", "licence", *counted), rows)
-    if downloads := _downloads(root, record):
+    if downloads:
         shown = "" if len(downloads) <= _MOST_SOURCES else f" These are {_MOST_SOURCES} of {len(downloads):,}."
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
         most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
-    yield from _people(root, record, people)
+    yield from _people(tracks, people)
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:
@@ -160,14 +172,14 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
 
 
-def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
+def _counts(
+    ledger: Iterable[pa.Table], record: DatasetRecord
+) -> tuple[dict[tuple[str, str], Counter[str]], Counter[tuple[str, str]]]:
     """Clips, outcomes and samples by source and licence; and rejected clips by rule and threshold. Names are Markdown."""
     sources: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     rules: Counter[tuple[str, str]] = Counter()
     seen: set[str] = set()
-    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
-        with pq.ParquetFile(source) as file:
-            table = file.read(columns=_COLUMNS)
+    for table in ledger:
         table = table.append_column("saved", pa.repeat(False, len(table)) if record.repacked else _saved(table))
         if record.repacked and "track" in table.column_names:
             table = _by_first_rows(table, seen)
@@ -187,29 +199,18 @@ def _counts(root: Path, record: DatasetRecord) -> tuple[dict[tuple[str, str], Co
     return sources, rules
 
 
-def _downloads(root: Path, record: DatasetRecord) -> Counter[tuple[str, str]]:
-    """The samples by address and licence."""
-    found: Counter[tuple[str, str]] = Counter()
-    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
-        with pq.ParquetFile(source) as file:
-            table = file.read(columns=["labels", "licence", "outcome"])
-        if "labels" in table.column_names:
-            wanted = (pc.field("outcome") == "kept") & pc.match_substring(pc.field("labels"), f'"{ADDRESS_LABEL}":')
-            for row in table.filter(wanted).to_pylist():
-                with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
-                    found[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += 1
-    return found
+def _downloads(kept: pa.Table) -> Iterator[tuple[str, str]]:
+    """The address and licence of each sample that was downloaded."""
+    if "labels" in kept.column_names:
+        for row in kept.filter(pc.match_substring(kept["labels"], f'"{ADDRESS_LABEL}":')).to_pylist():
+            with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
+                yield str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]
 
 
-def _people(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
+def _people(tracks: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:
     """How many people the samples show, without a name or an id; nothing if the dataset does not know them."""
     if not len(people):
         return
-    tracks = []
-    for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
-        with pq.ParquetFile(source) as file:
-            table = file.read(columns=["clip_id", "of_clip", "track", "outcome"])
-        tracks.append(track_of(table.filter(pc.equal(table["outcome"], "kept"))))
     shown = people["person"].take(pc.index_in(pa.chunked_array(tracks, pa.string()), people["track"].combine_chunks()))
     if samples := pc.value_counts(shown.drop_null()).field("counts").to_pylist():
         yield "## People\n"

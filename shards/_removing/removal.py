@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 import numpy as np
@@ -183,6 +184,7 @@ class _Removal:
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)
         self._gone = rows["clip_id"].combine_chunks()
+        self._list = cache(file_names)
         self._heirs: dict[int, int] = {}
         """By part: how many clips lose their own row, and stay."""
         self._record = DatasetRecord.load(root)
@@ -191,7 +193,7 @@ class _Removal:
 
     def carry_out(self, receipt: Receipt, analysed: ByBlock, reviewed: DecisionsLeft | None) -> Receipt:
         record = self._record
-        parts = [part for part in sorted(self._clips) if _exists(ledger_path(self._root, part))]
+        parts = [part for part in sorted(self._clips) if self._has(ledger_path(self._root, part))]
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
         base = _Changed()
         for part in parts:
@@ -210,7 +212,7 @@ class _Removal:
         for layer in layers:
             changed = _Changed()
             for part in parts:
-                if _exists(layer_ledger_path(self._root, layer.layer, part)):
+                if self._has(layer_ledger_path(self._root, layer.layer, part)):
                     self._write_part(part, layer.layer, layer, changed)
             now = new.checksum if layer.base == record.checksum else layer.base
             layer.model_copy(update=changed.of(layer) | {"base": now}).save(self._next)
@@ -222,6 +224,10 @@ class _Removal:
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
         prepare_without(self._root, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
+
+    def _has(self, file: Path) -> bool:
+        """Lists each folder once."""
+        return file.name in self._list(file.parent)
 
     def _write_part(self, part: int, name: str, record: DatasetRecord | LayerRecord, changed: _Changed) -> None:
         """Prepare a part of a layer without the removed clips, if it has any: its ledger fragment and, if need be, tar."""
@@ -251,7 +257,7 @@ class _Removal:
         if not self._record.repacked:
             of_manifest = of_manifest.filter(pc.is_null(of_manifest["of_clip"]))
         removed = np.bincount(of_manifest["part"].to_numpy(), minlength=manifest.blocks)
-        names = file_names(self._root / LEDGER_FOLDER)
+        names = self._list(self._root / LEDGER_FOLDER)
         done = [block for block in range(manifest.blocks) if ledger_path(self._root, block).name in names]
         left = [0] * (max(done, default=-1) + 1)
         for block in done:
@@ -303,7 +309,3 @@ def _remove_uncommitted(root: Path) -> None:
             if at_stake and part.startswith("part-") and part not in committed.get(layer, {part}):
                 forget_files(root, [f"{folder.name}/{name}"])
                 (folder / name).unlink()
-
-
-def _exists(path: Path) -> bool:
-    return path.name in file_names(path.parent)
