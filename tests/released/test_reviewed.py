@@ -57,6 +57,23 @@ def test_its_command_changes_only_card_and_inventory_and_brings_nobody_back(run)
     assert prompts(BUILT) == ["zxq, a man in a car"]
 
 
+def test_it_resumes_before_its_copies_and_its_command_repairs_prompts_captions_and_the_choice(run):
+    answers = json.loads(Path("answers.json").read_text())
+    (DATASET / "copies.parquet").unlink()  # as if the release had been killed
+    done(run(*REVIEWED, "--out", BUILT))
+    assert read_answers(DATASET) == answers
+
+    (DATASET / "prompts.json").unlink()
+    (DATASET / "people.parquet").unlink()
+    shutil.rmtree(DATASET / "captions")
+    assert "--forget captions" in run(*REVIEWED, "--out", BUILT)[2]
+    done(run("verify", BUILT, "--forget", "captions"))
+    done(run("people", BUILT))
+    done(run(*REVIEWED, "--out", BUILT, "--person", "first"))
+    now = read_answers(DATASET)
+    assert (now["training"], now["prompts"]) == (answers["training"], answers["prompts"])
+
+
 @pytest.mark.e2e
 def test_another_cut_takes_its_analysis_decisions_and_takedown(run):
     said = done(run(*REVIEWED, "--out", "again", "--reuse", BUILT, "--person", "first"))
