@@ -1,7 +1,7 @@
 """A selection of samples as a ``WebDataset``."""
 
+import copy
 import os
-import pickle
 from collections.abc import Iterator
 from random import Random
 from typing import Any
@@ -35,8 +35,8 @@ class _Share:
         worker = torch.utils.data.get_worker_info()
         share = self._find_share(*((worker.id, worker.num_workers) if worker else (0, 1)))
         if self._process != os.getpid() and is_remote(self._selection.root):
-            # The connections of fsspec do not survive a fork. An unpickled path makes new ones.
-            self._selection, self._process = pickle.loads(pickle.dumps(self._selection)), os.getpid()  # noqa: S301
+            # The connections of fsspec do not survive a fork. A copied path makes new ones.
+            self._selection, self._process = copy.deepcopy(self._selection), os.getpid()
         if self._seed is None:
             return self._selection.read(self._selection.slice(share.start, share.stop))
         # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
