@@ -58,11 +58,12 @@ def pytest_configure(config):
         listener.listen()
         line = [sys.executable, "-u", "-m", __name__, str(listener.fileno())]
         server = subprocess.Popen(line, cwd=config.rootpath, stdin=subprocess.PIPE, pass_fds=[listener.fileno()])
-    config.add_cleanup(server.communicate)
+    # Closing the pipe is not enough: the forked workers of a failed test may still hold it.
+    config.add_cleanup(lambda: server.communicate(b"\n"))
 
 
 def serve(listener: socket.socket) -> None:
-    """Answer each request with the id of a fork, and later with its exit code. Ends with its standard input."""
+    """Answer each request with the id of a fork, and later with its exit code. Ends when its input is readable."""
     own = _read_at_start(os.environ)
     _import_all()
     gc.freeze()  # a collection would walk through, and so copy, all that was imported
