@@ -54,13 +54,13 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
     Raises :class:`UserError` if the dataset is damaged or in use.
     """
     record = DatasetRecord.load_complete(root)
-    people = _read_or_start_over(root, record)
+    people = _read_or_start_over(root, record, command)
     if not _is_outdated(people, record) and shows(people, read_decisions(root)):
         return people
     del people
     with changing_people(root, command):
         record = DatasetRecord.load_complete(root)
-        before = _read_or_start_over(root, record)
+        before = _read_or_start_over(root, record, command)
         people, base = before, base_of(before) or ""
         if is_outdated := _is_outdated(before, record):
             lanes = read_lanes(root)
@@ -89,11 +89,13 @@ def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
 
 
-def _read_or_start_over(root: Path, record: DatasetRecord) -> pa.Table:
+def _read_or_start_over(root: Path, record: DatasetRecord, command: str) -> pa.Table:
     """If a table with a choice is lost, nobody is chosen in the new one, so that no excluded person returns."""
     try:
         return read_people(root)
     except LostFile:
+        if command not in ("people", "build"):  # the user may have a backup, which still has the choice
+            raise
         empty = SCHEMA.empty_table()
         if not _is_outdated(empty, record):  # there are no embeddings to sort
             raise LostFile.of(root, PEOPLE_NAME) from None

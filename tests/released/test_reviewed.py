@@ -10,7 +10,9 @@ from safetensors.torch import load_file
 
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.loading import load_model
+from faceloom.building._update import update_export
 from faceloom.curation.audit.sql import ask
+from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
 from tests.released.content import done
@@ -68,6 +70,8 @@ def test_it_resumes_before_its_copies_and_its_command_repairs_prompts_captions_a
     shutil.rmtree(DATASET / "captions")
     assert "--forget captions" in run(*REVIEWED, "--out", BUILT)[2]
     done(run("verify", BUILT, "--forget", "captions"))
+    with pytest.raises(UserError, match=r"people\.parquet is missing"):
+        update_export(DATASET, BUILT / "export")
     done(run("people", BUILT))
     done(run(*REVIEWED, "--out", BUILT, "--person", "first"))
     now = read_answers(DATASET)
