@@ -20,7 +20,6 @@ from faceloom.shards.dataset import _LENGTHS_NAME
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
-LENGTHS_NAME = _LENGTHS_NAME
 LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16
@@ -30,7 +29,7 @@ _LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
 def stored_lengths(out: Path) -> NDArray[Any]:
     """The table of the dataset ``out``; empty if it has none, or a damaged one."""
     try:
-        table = np.load(io.BytesIO(read_bytes(out / LENGTHS_NAME)), allow_pickle=False)
+        table = np.load(io.BytesIO(read_bytes(out / _LENGTHS_NAME)), allow_pickle=False)
     except (FileNotFoundError, NotADirectoryError, ValueError, EOFError):
         return np.empty(0, LENGTH)
     return np.asarray(table) if table.dtype == LENGTH else np.empty(0, LENGTH)
@@ -38,7 +37,7 @@ def stored_lengths(out: Path) -> NDArray[Any]:
 
 def store_lengths(out: Path, table: NDArray[Any]) -> None:
     """Replace the table of the dataset ``out``."""
-    write_atomic(out / LENGTHS_NAME, lambda stream: np.save(stream, table))
+    write_atomic(out / _LENGTHS_NAME, lambda stream: np.save(stream, table))
 
 
 def merged(*tables: NDArray[Any]) -> NDArray[Any]:

@@ -20,9 +20,9 @@ def check_contents(dataset: Path) -> None:
     refuse_lost(dataset, but=[PROMPTS_NAME])
 
 
-def record_contents(dataset: Path, *, exported: bool) -> list[str]:
+def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
     """Bring the inventory and the card up to date. Returns a note if the plain tars are not what training gets."""
-    table = SampleTable(dataset)
+    dataset = table.root
     with writing(dataset, "build", "build"):
         take_inventory(dataset)
         if is_card_outdated(dataset, table.record, table.left_out()):

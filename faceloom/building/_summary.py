@@ -18,6 +18,7 @@ from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
+from faceloom.shards._contents.table import SampleTable
 
 
 @dataclass(frozen=True)
@@ -30,8 +31,9 @@ class Totals:
 
 def count_yield(request: Request, exported: Exported) -> Totals:
     """Count the complete dataset, and bring its inventory and its card up to date."""
-    of_tars = record_contents(request.dataset, exported=request.target is not None)
-    return Totals(result_of(request, exported.clips), [*count_drops(request.dataset), *of_tars])
+    table = SampleTable(request.dataset)
+    of_tars = record_contents(table, exported=request.target is not None)
+    return Totals(result_of(request, exported.clips), [*count_drops(table), *of_tars])
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated, BinaryIO
@@ -57,7 +57,15 @@ class Inventory:
 
     def under(self, name: str) -> list[str]:
         """The file ``name``, or the files in that folder, in order."""
-        return sorted(file for file in self.files if file.partition("/")[0] == name)
+        return list(self._by_name.get(name, ()))
+
+    @cached_property
+    def _by_name(self) -> dict[str, list[str]]:
+        """Some callers ask for the receipts once for each part."""
+        found: dict[str, list[str]] = {}
+        for file in sorted(self.files):
+            found.setdefault(file.partition("/")[0], []).append(file)
+        return found
 
 
 class _Record(SealedRecord):

@@ -16,7 +16,7 @@ import scipy
 from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.signatures import LOOKS_PER_S, Signatures, gathered
-from faceloom.shards._format.worse_copies import COPIES_NAME, SCHEMA, base_of, read_copies, write_copies
+from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
 from faceloom.shards._matching.copies import Alignment, find_alignments, holds_in
 from faceloom.shards._matching.ranking import best_first
 from faceloom.shards._matching.tracks import Track, read_tracks
@@ -38,7 +38,7 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         copies = read_copies(root)
     except LostFile:
         if record.repacked:
-            raise LostFile.of(root, COPIES_NAME) from None
+            raise
         copies = SCHEMA.empty_table()
     if record.config.get("copies", {}).get("keep") != "best" or record.repacked or base_of(copies) == record.checksum:
         return copies

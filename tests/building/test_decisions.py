@@ -11,6 +11,7 @@ from faceloom.building._decisions.steps import bring_decisions, count_drops
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.shards._contents.presence import forget_lost
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, deciding, read_decisions, write_decisions
 from faceloom.shards._format.people import PEOPLE_NAME
@@ -49,8 +50,8 @@ def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, n
     before = files(old)
     assert bring_decisions(new, old) == [f"took over 1 decision from {old}"]
     assert (dropped_times(new), files(old)) == ([("a", 5), ("a", 9)], before)
-    assert "leave out 2 samples dropped in review" in count_drops(new)[0]
-    record_contents(new, exported=False)
+    assert "leave out 2 samples dropped in review" in count_drops(SampleTable(new))[0]
+    record_contents(SampleTable(new), exported=False)
     assert "(2 dropped in review)" in (new / "README.md").read_text()
     undone = undo(new, drop)
     with deciding(new, "review"):
@@ -101,7 +102,7 @@ def test_a_dropped_person_stays_dropped_in_added_footage_and_without_the_videos_
     assert dropped_times(new) == [("f", 0), ("g", 0)]
     (new / PEOPLE_NAME).unlink()
     forget_lost(new, PEOPLE_NAME)
-    assert "this build does not tell people apart" in count_drops(new)[1]
+    assert "this build does not tell people apart" in count_drops(SampleTable(new))[1]
 
 
 def test_decisions_follow_a_renamed_video_into_a_new_build(old, tmp_path):
@@ -133,7 +134,7 @@ def test_a_sample_without_a_stretch_is_inherited_by_its_time(new, tmp_path):
 
 def test_a_build_without_decisions_gets_no_file(old, new):
     before = files(new)
-    assert bring_decisions(new, old) + count_drops(new) == []
+    assert bring_decisions(new, old) + count_drops(SampleTable(new)) == []
     assert files(new) == before
 
 

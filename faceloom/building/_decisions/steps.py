@@ -55,10 +55,10 @@ def _follow_renamed(dataset: Path) -> list[str]:
     return [f"renamed videos got {decisions} of their other names"]
 
 
-def count_drops(dataset: Path) -> list[str]:
-    """Lines that tell of the drops in ``dataset``."""
-    lines = []
-    if dropped := len(SampleTable(dataset).left_out("not_dropped")):
+def count_drops(table: SampleTable) -> list[str]:
+    """Lines that tell of the drops in ``table``."""
+    dataset, lines = table.root, []
+    if dropped := len(table.left_out("not_dropped")):
         lines.append(
             f"note: exports and training leave out {counted(dropped, 'sample', grouped=True)} dropped in review; "
             f"to see them: faceloom review {shlex.quote(str(dataset))}"
