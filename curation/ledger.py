@@ -7,13 +7,13 @@ The fragment is the last file written for a block, so its presence commits the b
 to run. What a run cost is stored apart, in ``telemetry/``.
 """
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.curation._reused import Reuse
 from faceloom.curation._stretches import Stretch
@@ -21,11 +21,11 @@ from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
-from faceloom.errors import UserError
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_columns import STRETCHES
+from faceloom.shards._format.ledger_reading import read_files, read_parts
 from faceloom.shards._format.signatures import Signature
-from faceloom.shards._format.storage import file_names, parquet_sources, write_table
+from faceloom.shards._format.storage import file_names, write_table
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
 from faceloom.storage.location import AnyPath, location
 
@@ -61,6 +61,7 @@ SCHEMA = pa.schema(
         pa.field("stretches", STRETCHES),
     ]
 )
+_FRAGMENT = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
 TELEMETRY_FOLDER = _TELEMETRY_FOLDER
 TELEMETRY_SCHEMA = pa.schema(
     [("clip_id", pa.string()), ("stage", pa.string()), ("wall_s", pa.float64()), ("cpu_s", pa.float64())]
@@ -175,7 +176,7 @@ def committed(root: AnyPath, blocks: int) -> set[int]:
     """The blocks that have a ledger fragment."""
     root = location(root)
     names = file_names(root / LEDGER_FOLDER)
-    return {block for block in range(blocks) if ledger_path(root, block).name in names}
+    return {block for block in range(blocks) if f"{part_name(block)}.parquet" in names}
 
 
 def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table:
@@ -196,16 +197,13 @@ def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table
 
 def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Iterator[pa.Table]:
     """The fragments at ``paths`` with those of ``columns`` that they have. Raises errors like :func:`read_ledger`."""
-    for fragment, source in parquet_sources([*map(location, paths)]):
-        try:
-            # Takes half the time of pq.read_table, which matters with thousands of fragments. Threads only cost.
-            with pq.ParquetFile(source, pre_buffer=False) as file:
-                yield file.read(columns=columns, use_threads=False)
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(
-                f"{fragment} cannot be read ({error}); delete it and run the same `build` or `curate` command again, "
-                "which decides its clips again"
-            ) from None
+    files = [*map(location, paths)]
+    remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
+    named = [found for file in files if (found := _FRAGMENT.fullmatch(str(file)))]
+    if len(named) == len(files) and len({found[1] for found in named}) == 1:
+        yield from read_parts(files[0].parent.parent, [int(found[2]) for found in named], columns, remedy)
+    else:
+        yield from read_files(files, columns, remedy)
 
 
 def manifest_rows(ledger: pa.Table) -> pa.Table:

@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
+from copy import deepcopy
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -177,12 +179,17 @@ class DatasetRecord(SealedRecord):
                 if isinstance(error, FileNotFoundError) and (root / "dataset" / name).is_file():
                     remedy = f"it holds a build, so give {root / 'dataset'}"
             raise UserError(f"no readable dataset at {root}: {path}: {error.strerror}; {remedy}") from None
-        record = cls.from_bytes(
-            data, path, "delete it and run the same `build` or `curate` command again to rebuild it"
-        )
+        record = cls._parse(data, path)
+        record = record.model_copy(update=deepcopy({"config": record.config, "fingerprints": record.fingerprints}))
         if not record.has_next:
             return record
         put_in_place(root, RECORD_NAME)
         if read_bytes(path) == data:
             raise UnfinishedReplacement(f"{root} lacks the files that were to replace others; restore it from a backup")
         return cls.load(root, name)
+
+    @classmethod
+    @lru_cache(maxsize=4)
+    def _parse(cls, data: bytes, path: Path) -> "DatasetRecord":
+        """A record lists every block, and each step of a build loads it."""
+        return cls.from_bytes(data, path, "delete it and run the same `build` or `curate` command again to rebuild it")

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console
 
 from faceloom.building import _preview
+from faceloom.building._cataloguing import update_catalogue
 from faceloom.building._contents import check_contents
 from faceloom.building._copies import find_copies
 from faceloom.building._curating import curate
@@ -24,6 +25,8 @@ from faceloom.building._result import BuildResult
 from faceloom.building._setup import Setup
 from faceloom.building._steps import Step, StepDisplay
 from faceloom.building._summary import Results, count_yield, inspect_samples, summarise
+from faceloom.host._counting import showing_counts
+from faceloom.shards._format.catalogue import may_have_catalogue
 
 if TYPE_CHECKING:
     from faceloom.curation.budget import Budget
@@ -49,8 +52,9 @@ class Build:
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup))
         check_contents(request.dataset)
         steps.announce(Step.LIST)
-        with setup.listing() as manifest:
+        with showing_counts(steps.count), setup.listing() as manifest:
             curated = steps.run(Step.CURATE, curate, setup, manifest)
+            steps.run(Step.CATALOGUE, update_catalogue, request.dataset)
             inherited = steps.run(Step.DECISIONS, _inherit, setup)
             setup.say(inherited)  # now, because a run that resumes has nothing left to take over
             if setup.transcripts is not None:
@@ -77,6 +81,7 @@ class Build:
 def _list_unasked_steps(setup: Setup) -> list[Step]:
     """List the steps whose names would mislead. They may still keep what an earlier run has made up to date."""
     asked = {
+        Step.CATALOGUE: may_have_catalogue(setup.request.dataset),
         Step.TRANSCRIPTS: setup.transcripts is not None,
         Step.PEOPLE: setup.config.people.find,
         Step.CHOICE: bool(setup.request.person),

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Collection
 from enum import Enum
+from logging import getLogger
 from typing import ParamSpec, TypeVar
 
 from rich.console import Console
@@ -11,6 +12,9 @@ from rich.status import Status
 from faceloom.host._plural import counted
 from faceloom.runtime.progress import _PLAIN_EVERY_S
 
+logger = getLogger("faceloom.build")
+
+_SPINNER_EVERY_S = 0.1
 _Arguments = ParamSpec("_Arguments")
 _Result = TypeVar("_Result")
 
@@ -20,6 +24,7 @@ class Step(Enum):
 
     LIST = "listing the footage"
     CURATE = "curating"
+    CATALOGUE = "extending the catalogue"
     DECISIONS = "bringing in review decisions"
     TRANSCRIPTS = "updating the transcripts"
     NEIGHBOURS = "reading the files beside the videos"
@@ -44,7 +49,7 @@ class StepDisplay:
     def __init__(self, console: Console, hidden: Collection[Step] = ()) -> None:
         self._console = console
         self._shown = [step for step in Step if step not in hidden]
-        self._name, self._printed_s = "", 0.0
+        self._name, self._printed_s, self._spun_s = "", 0.0, 0.0
         self._spinner: Status | None = None
 
     def announce(self, step: Step) -> None:
@@ -63,14 +68,21 @@ class StepDisplay:
         with self._console.status(step.value) as self._spinner:
             return work(*args, **kwargs)
 
-    def count(self, done: int, blocks: int) -> None:
-        """Show how many ``blocks`` the current step has ``done``: beside its spinner, or else as a line every 10 s."""
-        text = f"{self._name}: {done} of {counted(blocks, 'block')}"
-        if self._spinner is not None:
-            self._spinner.update(text)
-        elif time.monotonic() - self._printed_s >= _PLAIN_EVERY_S:
+    def count(self, done: int, total: int | None, unit: str = "block") -> None:
+        """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
+        now = time.monotonic()
+        is_due = now - self._printed_s >= _PLAIN_EVERY_S
+        if not is_due and (self._spinner is None or now - self._spun_s < _SPINNER_EVERY_S):
+            return
+        text = f"{self._name}: {counted(done, unit) if total is None else f'{done} of {counted(total, unit)}'}"
+        if is_due:
+            self._printed_s = now
+            logger.info("%s", text, extra={"step": self._name, "done": done, "total": total, "unit": unit})
+        if self._spinner is None:
             self._print(text)
+        else:
+            self._spun_s = now
+            self._spinner.update(text)
 
     def _print(self, line: str) -> None:
-        self._printed_s = time.monotonic()
         self._console.print(line, style="dim", highlight=False, soft_wrap=True)

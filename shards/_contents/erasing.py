@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.catalogue import remove_volumes
 from faceloom.shards._format.decisions import Decision, write_decisions
 from faceloom.shards._format.measures import remove_rows
 from faceloom.shards._format.people import read_people, with_columns, write_people
@@ -92,6 +93,11 @@ def erase_decisions(loss: Loss, _name: str) -> None:
 def erase_measures(loss: Loss, _name: str) -> None:
     """Their records get the new checksums."""
     remove_rows(loss.root, loss.prepared, loss.gone)
+
+
+def erase_catalogue(loss: Loss, _name: str) -> None:
+    """Its volumes are deleted at once, because readers do without them."""
+    remove_volumes(loss.root, loss.rows["part"].to_pylist())
 
 
 def erase_rows(loss: Loss, name: str) -> None:

@@ -11,6 +11,7 @@ from faceloom.shards._contents import carrying, checking, columns, erasing
 from faceloom.shards._format.analysis import ANALYSIS_FOLDER
 from faceloom.shards._format.captions import CAPTIONS_ADVICE, CAPTIONS_FOLDER, CAPTIONS_REPAIR, PROGRESS_FOLDER
 from faceloom.shards._format.card import CARD_NAME
+from faceloom.shards._format.catalogue import CATALOGUE_FOLDER
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.inventory import INVENTORY_NAME, read_inventory
 from faceloom.shards._format.measures import MEASURES_FOLDER
@@ -167,6 +168,7 @@ KINDS = (
         SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
     ),
     Kind(_TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
+    Kind(CATALOGUE_FOLDER, NOTHING, NOTHING, erasing.erase_catalogue, "remade"),
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),

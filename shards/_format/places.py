@@ -8,14 +8,13 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom.errors import UserError
 from faceloom.shards._format.decisions import Place
-from faceloom.shards._format.storage import parquet_sources, part_tables
+from faceloom.shards._format.ledger_reading import read_parts
+from faceloom.shards._format.storage import part_tables
 from faceloom.shards._format.tracks import track_of
-from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
+from faceloom.shards.dataset import LEDGER_FOLDER
 
 SAMPLES = pa.schema(
     [
@@ -53,15 +52,8 @@ def fragments(
     root: Path, columns: list[str] | None, parts: Iterable[int] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """The number of each fragment of the ledger, and those of ``columns`` that it has."""
-    paths = [ledger_path(root, part) for part in (committed_parts(root) if parts is None else parts)]
-    sources = parquet_sources(paths)
-    for path in paths:
-        try:
-            with pq.ParquetFile(next(sources)[1]) as file:
-                rows = file.read(columns=columns, use_threads=False)
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
-        yield int(path.stem.removeprefix("part-")), rows
+    parts = committed_parts(root) if parts is None else list(parts)
+    yield from zip(parts, read_parts(root, parts, columns, f"see what is damaged: faceloom verify {root}"), strict=True)
 
 
 def samples_in(fragment: pa.Table, part: int) -> pa.Table:

@@ -1,0 +1,18 @@
+"""The step of a build that adds its new blocks to the catalogue."""
+
+from pathlib import Path
+
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.ledger_reading import LEDGER
+
+EXTRACTS = (LEDGER,)
+"""What every reader needs. Later steps add their own."""
+
+
+def update_catalogue(dataset: Path) -> None:
+    """Bring the catalogue of the complete ``dataset`` up to date. Raises :class:`UserError` if the dataset is in use."""
+    if Catalogue(dataset).is_worthwhile:
+        with writing(dataset, "build", "build"):
+            Catalogue(dataset).update(EXTRACTS, map_tasks)
