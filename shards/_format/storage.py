@@ -15,10 +15,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
 from faceloom.errors import UserError
+from faceloom.shards._format.remote_files import copy_file, delete_file, list_entries
 from faceloom.storage import transfers
 from faceloom.storage.location import is_remote
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 _SUFFIX = ".faceloom-tmp"
 _CONNECTIONS = 16
 _AHEAD = 64
+_PART = re.compile(r"part-(\d+)\.parquet")
 _T = TypeVar("_T")
 
 
@@ -124,21 +126,22 @@ def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> li
         return [each.result() for each in [pool.submit(copy_context().run, read, part) for part in parts]]
 
 
+def part_numbers(folder: Path) -> list[int]:
+    """The numbers of the :func:`part_tables`. Making a remote path for each takes longer than the listing."""
+    return sorted(int(found[1]) for name in file_names(folder) if (found := _PART.fullmatch(name)))
+
+
 def part_tables(folder: Path) -> list[Path]:
     """The files ``part-NNNNN.parquet`` in ``folder``, by number, from one listing."""
-    names = (path.name for path in folder.glob("part-*.parquet") if re.fullmatch(r"part-\d+\.parquet", path.name))
+    names = filter(_PART.fullmatch, file_names(folder))
     return [folder / name for name in sorted(names, key=lambda name: (len(name), name))]
 
 
 def file_names(folder: Path) -> set[str]:
     """The names of all entries in a folder, from one listing; empty if the folder does not exist."""
-
-    def listed() -> set[str]:
-        return {path.name for path in folder.iterdir()}
-
     try:
-        return transfers.current().run(f"listing {folder}", listed) if is_remote(folder) else listed()
-    except (FileNotFoundError, NotADirectoryError):  # a remote folder exists only if something is in it
+        return set(list_entries(folder) if is_remote(folder) else os.listdir(folder))  # noqa: PTH208 - makes no paths
+    except (FileNotFoundError, NotADirectoryError):
         return set()
 
 
@@ -146,11 +149,7 @@ def file_sizes(folder: Path) -> dict[str, int]:
     """The size in bytes of each file directly in a folder, by name, from one listing; empty if the folder does not exist."""
     if not is_remote(folder):
         return {path.name: path.stat().st_size for path in folder.iterdir()} if folder.is_dir() else {}
-    try:
-        found = transfers.listing(folder)
-    except FileNotFoundError:
-        return {}
-    return {PurePosixPath(entry["name"]).name: entry["size"] for entry in found if entry["type"] == "file"}
+    return {name: entry["size"] for name, entry in list_entries(folder).items() if entry["type"] == "file"}
 
 
 def make_folder(folder: Path) -> None:
@@ -185,27 +184,35 @@ def move_file(path: Path, target: Path) -> None:
             path.replace(target)
         _sync_folder(target.parent)
         return
-    local = transfers.current().scratch.file(path.suffix)
-    # Not within the storage: Azure only promises to copy, and would find the original gone.
     with suppress(FileNotFoundError):
-        transfers.download(path, local)
-        transfers.upload(local, target)
-        path.unlink()
-    local.unlink(missing_ok=True)
+        copy_file(path, target)
+        delete_file(path)
+
+
+def remove_files(paths: Sequence[Path]) -> None:
+    """Delete those of ``paths`` that exist, durably and in any order. They are in one storage."""
+    if paths and is_remote(paths[0]):
+        map_parts(paths[0], lambda number: delete_file(paths[number]), range(len(paths)))
+        return
+    there = [path for path in paths if os.path.lexists(path)]
+    for path in there:
+        path.unlink(missing_ok=True)
+    for folder in {path.parent for path in there}:
+        _sync_folder(folder)
 
 
 def files_below(folder: Path) -> list[Path]:
     """All files in a folder and the folders in it; none if there is no such folder."""
     if is_remote(folder):
-        return [path for path in folder.rglob("*") if path.is_file()] if folder.exists() else []
+        entries = ((folder / name, entry["type"]) for name, entry in list_entries(folder).items())
+        return [file for path, kind in entries for file in ([path] if kind == "file" else files_below(path))]
     return [Path(at) / name for at, _, names in os.walk(folder) for name in names]
 
 
 def remove_folder(folder: Path) -> None:
     """Delete a folder with all that is in it, if there is one."""
     if is_remote(folder):
-        for path in files_below(folder):
-            path.unlink()
+        remove_files(files_below(folder))
     else:
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -6,17 +6,22 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import (
     file_names,
+    file_sizes,
+    files_below,
     is_temporary,
     make_folder,
+    move_file,
     move_folder,
     parquet_sources,
+    part_numbers,
+    part_tables,
     read_bytes,
     remove_temporaries,
     write_atomic,
 )
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
-from tests.s3 import Endpoint
+from tests.s3 import Endpoint, error
 
 
 def test_a_file_is_created_and_replaced(tmp_path: Path) -> None:
@@ -108,3 +113,32 @@ def test_a_remote_folder_cannot_be_moved_and_holds_no_temporaries(s3: Endpoint) 
     assert remove_temporaries(folder) == []
     with pytest.raises(UserError, match="choose a local folder"):
         move_folder(folder, location("s3://footage/other"))
+
+
+def test_a_remote_folder_is_listed_with_one_request_for_each_page(s3, monkeypatch):
+    names = ["part-00002.parquet", "part-100000.parquet", "a b+ü%20"]
+    for name in ("", "below/file", *names):
+        s3.client().put_object(Bucket="footage", Key=f"set/{name}", Body=b"12")
+    folder = location("s3://footage/set")
+    s3.lines.clear()
+    assert file_names(folder) == {"below", *names}
+    assert file_sizes(folder) == dict.fromkeys(names, 2)
+    assert part_tables(folder) == [folder / name for name in names[:2]]
+    assert part_numbers(folder) == [2, 100000]
+    assert file_names(folder / "missing") == file_names(folder / names[0]) == set()
+    assert file_names(folder.parent) == {"set"}
+    assert len(s3.lines) == 7
+    monkeypatch.setenv("MOTO_S3_DEFAULT_MAX_KEYS", "2")
+    assert set(files_below(folder)) == {folder / name for name in ("below/file", *names)}
+    assert s3.count("continuation-token")
+
+
+@pytest.mark.parametrize("refusals", [0, 1])
+def test_a_moved_file_is_downloaded_only_if_the_storage_does_not_copy(s3, refusals):
+    folder = location("s3://footage/set")
+    write_atomic(folder / "new", b"12")
+    with s3.fault("PUT", error("403 Forbidden", "AccessDenied"), times=refusals):
+        for _ in range(2):
+            move_file(folder / "new", folder / "old")
+    assert s3.count("GET /footage/set/new") == refusals
+    assert s3.objects() == {"set/old": b"12"}
