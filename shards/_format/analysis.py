@@ -19,8 +19,8 @@ from pydantic import StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
-from faceloom.shards.dataset import Sha256, ledger_path, part_name
+from faceloom.shards._format.storage import file_names, file_sizes, make_folder, read_bytes, write_atomic
+from faceloom.shards.dataset import DatasetRecord, Sha256, ledger_path, part_name
 
 ANALYSIS_FOLDER = "analysis"
 VERSION = 1
@@ -71,6 +71,18 @@ def parts_in(folder: Path) -> list[int]:
 def analysed_parts(root: Path) -> list[int]:
     """The blocks that have a record, ascending. Those without a ledger fragment are not committed."""
     return parts_in(root / ANALYSIS_FOLDER)
+
+
+def list_versions(table: str, root: Path, record: DatasetRecord) -> list[str]:
+    """For each block, the checksum of its ledger fragment, a space and the size of ``table``; empty without analysis.
+
+    The catalogue needs more than the checksum, because a takedown or the user can change the analysis alone.
+    """
+    names, sizes = file_names(root / ANALYSIS_FOLDER), file_sizes(root / ANALYSIS_FOLDER / table)
+    return [
+        f"{ledger} {sizes.get(f'{part_name(part)}.parquet')}" if f"{part_name(part)}.json" in names else ""
+        for part, ledger in enumerate(record.ledger)
+    ]
 
 
 def analysis_folders(root: Path) -> list[Path]:
@@ -171,6 +183,12 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
             f"block, or an older Faceloom has taken clips down; {remedy}"
         )
     return record
+
+
+def read_with_fragment(root: Path, part: int) -> tuple[AnalysisRecord, bytes]:
+    """Like :func:`read_record`, with the bytes of the ledger fragment that it has checked."""
+    fragment = _read(ledger_path(root, part), part)
+    return read_record(root, part, _sha256(fragment)), fragment
 
 
 def read_table(root: Path, name: str, part: int, record: AnalysisRecord) -> bytes:

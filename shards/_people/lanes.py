@@ -4,6 +4,8 @@ import hashlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache, partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +16,19 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
-from faceloom.shards._format.analysis import analysed_parts, read_columns, read_record
+from faceloom.host._counting import counting
+from faceloom.shards._format.analysis import (
+    AnalysisError,
+    analysed_parts,
+    list_versions,
+    read_columns,
+    read_with_fragment,
+)
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract
 from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
-from faceloom.shards._format.storage import parquet_source
+from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import TAKEN_DOWN, track_of
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 _OF_PEOPLE = ("lane_id", "clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "track")
 _OF_ANALYSIS = ("frames", "face_height_px", "turn_deg", "best_s", "best_box")
@@ -32,6 +42,8 @@ LANES = pa.schema(
 )
 """``person_id`` is null unless the user's list names this very face. ``aside`` marks a poster or a mirror image."""
 
+_STORED = pa.schema([*LANES, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())])
+"""In the catalogue. The last two are the bytes of float16 vectors."""
 _OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
 _ASIDE_RULES = ("poster", "mirror")
 
@@ -57,43 +69,80 @@ def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) 
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
 
 
-def read_lanes(root: Path, parts: Collection[int] | None = None) -> Lanes:
-    """All lanes with an embedding in ``parts``, or in the complete dataset ``root``. Raises :class:`UserError` for damage."""
-    parts = range(DatasetRecord.load_complete(root).manifest.blocks) if parts is None else parts
-    tables, vectors, networks = [LANES.empty_table()], [], set()
-    strangers: dict[str, list[float]] = {}
-    for part in analysed_parts(root):
-        if part not in parts or EMBEDDINGS_TABLE not in (record := read_record(root, part)).tables:
-            continue
-        embedded = read_columns(root, EMBEDDINGS_TABLE, part, record, ["clip_id", *EMBEDDING_COLUMNS])
-        if not len(embedded):
-            continue
-        embedded = embedded.filter(pc.greater(pc.list_value_length(embedded["embedding"]), 0))
-        networks.update(embedded["network"].unique().to_pylist())
+def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False) -> Lanes:
+    """All lanes with an embedding in ``parts``, or in the complete dataset ``root``. Raises :class:`UserError` for damage.
+
+    With ``skip_damaged``, a block that is damaged or not committed has no lanes, unless the catalogue still has them.
+    """
+    record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
+    parts = range(record.manifest.blocks) if parts is None else sorted(parts)
+    analysed = cache(lambda: set(analysed_parts(root)))
+
+    def read_directly(some: Sequence[int]) -> list[pa.Table]:
+        return map_parts(root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(analysed() & set(some)))
+
+    blocks = counting(
+        Catalogue(root, record).read_blocks(LANES_EXTRACT, parts, None, read_directly), len(parts), "block"
+    )
+    tables, vectors, networks = [_STORED.empty_table().select([*LANES.names, "stranger"])], [], set()
+    while some := list(islice(blocks, VOLUME_BLOCKS)):
+        stored = pa.concat_tables(some).combine_chunks()
+        networks.update(stored["network"].unique().to_pylist())
         if len(networks) > 1:
             raise UserError(
                 f"{root} has embeddings of several networks ({', '.join(sorted(networks))}), which cannot be compared; "
                 "build into a new folder with --reuse"
             )
-        if rows := dict(_joined(embedded.drop_columns("embedding").to_pylist(), _fragment(root, part), part)):
-            values = pc.list_flatten(embedded["embedding"]).to_numpy().reshape(len(embedded), -1)[list(rows)]
-            usable = np.isfinite(values).all(axis=1)
-            tables.append(pa.Table.from_pylist(list(rows.values()), LANES).filter(usable))
-            vectors.append(values[usable].astype(np.float16))
-            strangers |= {row["lane_id"]: row["stranger"] for row in rows.values() if row["stranger"]}
-    lanes = pa.concat_tables(tables)
+        if len(stored):
+            tables.append(stored.select(tables[0].column_names))
+            vectors.append(_decode(stored["embedding"]))
+    lanes = pa.concat_tables(tables).combine_chunks()
+    del tables
     order = pc.sort_indices(lanes["lane_id"]).to_numpy()
-    lanes, embeddings = lanes.take(order), np.concatenate(vectors or [np.zeros((0, 0), np.float16)])[order]
-    mixed = np.flatnonzero(pc.is_in(lanes["lane_id"], pa.array(strangers.keys(), pa.string())))
-    others = np.array([strangers[name] for name in lanes["lane_id"].take(mixed).to_pylist()], np.float16)
-    return Lanes(lanes, embeddings, mixed, others)
+    lanes, places = lanes.take(order), np.argsort(order)
+    embeddings, start = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16), 0
+    for each in vectors:  # joining them first would take a third copy
+        embeddings[places[start : start + len(each)]] = each
+        start += len(each)
+    mixed = np.flatnonzero(lanes["stranger"].is_valid())
+    return Lanes(lanes.select(LANES.names), embeddings, mixed, _decode(lanes["stranger"].drop_null()))
 
 
-def _fragment(root: Path, part: int) -> pa.Table:
-    # read_record has just checked its bytes.
-    with pq.ParquetFile(parquet_source(ledger_path(root, part))) as file:
-        ledger = file.read(_OF_LEDGER, use_threads=False)
-    return ledger.set_column(ledger.schema.get_field_index("track"), "track", track_of(ledger))
+def _extract(root: Path, part: int, version: str) -> pa.Table:
+    return _read_block(root, part) if version else _STORED.empty_table()
+
+
+LANES_EXTRACT = Extract("lanes", 1, _extract, partial(list_versions, EMBEDDINGS_TABLE))
+
+
+def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Table:
+    try:
+        record, fragment = read_with_fragment(root, part)
+        if EMBEDDINGS_TABLE not in record.tables:
+            return _STORED.empty_table()
+        embedded = read_columns(root, EMBEDDINGS_TABLE, part, record, ["clip_id", *EMBEDDING_COLUMNS])
+    except AnalysisError:
+        if skip_damaged:
+            return _STORED.empty_table()
+        raise
+    ledger = pq.ParquetFile(pa.BufferReader(fragment)).read(_OF_LEDGER, use_threads=False)
+    ledger = ledger.set_column(ledger.schema.get_field_index("track"), "track", track_of(ledger))
+    embedded = embedded.filter(pc.greater(pc.list_value_length(embedded["embedding"]), 0))
+    vectors = embedded["embedding"].to_numpy()
+    rows = [
+        row | {"embedding": _encode(vectors[at]), "stranger": _encode(row["stranger"]) if row["stranger"] else None}
+        for at, row in _joined(embedded.drop_columns("embedding").to_pylist(), ledger, part)
+        if np.isfinite(vectors[at]).all()
+    ]
+    return pa.Table.from_pylist(rows, _STORED)
+
+
+def _encode(vector: Sequence[float]) -> bytes:
+    return np.asarray(vector, "<f2").tobytes()
+
+
+def _decode(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
+    return np.frombuffer(b"".join(vectors.to_numpy()), "<f2").reshape(len(vectors), -1 if len(vectors) else 0)
 
 
 def _joined(embedded: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[tuple[int, Row]]:

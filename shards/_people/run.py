@@ -9,7 +9,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.card import update_card
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._format.people import (
@@ -28,7 +30,7 @@ from faceloom.shards._people.evidence import evidence, names_of
 from faceloom.shards._people.grouping import sort_into_people
 from faceloom.shards._people.ids import give_ids
 from faceloom.shards._people.index import Ints
-from faceloom.shards._people.lanes import Lanes, read_lanes
+from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes
 from faceloom.shards._people.reviewing import relinked, reviewed, shows
 from faceloom.shards._people.writing import changing_people
 from faceloom.shards.dataset import DatasetRecord
@@ -63,6 +65,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
         before = _read_or_start_over(root, record, command)
         people, base = before, base_of(before) or ""
         if is_outdated := _is_outdated(before, record):
+            Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
             lanes = read_lanes(root)
             rows, found = lanes.rows, grouped(lanes, limit_of(record.config))
             del lanes
@@ -83,8 +86,11 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
 
 
 def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
-    """The table that follows ``before`` for these committed ``parts`` of a dataset, complete or not. Nothing is written."""
-    lanes = read_lanes(root, parts)
+    """The table that follows ``before`` for these ``parts`` of a dataset, complete or not. Nothing is written.
+
+    Blocks that are damaged or not committed are skipped.
+    """
+    lanes = read_lanes(root, parts, skip_damaged=True)
     found = grouped(lanes, limit_of(DatasetRecord.load(root).config))
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
 

@@ -5,6 +5,7 @@ from collections import defaultdict
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import read_ledger
@@ -12,6 +13,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.analysis import remove_analysis, table_path
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.people import PEOPLE_NAME, read_people, with_people, write_people
+from faceloom.shards._people.lanes import read_lanes
 from faceloom.shards._people.run import find_people
 from faceloom.shards.verify import verify
 from tests.curation import ledgers
@@ -249,3 +251,20 @@ def test_a_lane_with_a_missed_cut_may_be_its_other_person(tmp_path):
 
 def test_a_lookalike_who_is_taken_for_a_poster_stays_another_person(tmp_path):
     assert len(people(found(tmp_path, video("room", Seen(at(0)), Seen(at(0.4), lane=1, rule="poster"))))) == 2
+
+
+def test_the_catalogue_gives_the_same_table_and_loses_what_the_analysis_loses(tmp_path):
+    mixed = video("mixed", Seen(face("dora"), stranger=list(face("anna", 2))))
+    (catalogue := tmp_path / "with" / "catalogue").mkdir(parents=True)
+    for root in (tmp_path / "without", tmp_path / "with"):
+        found(root, TALK, VLOG)
+        assert found(root, TALK, VLOG, mixed)["mixed 0 0"]["may_be"]
+    assert (root / PEOPLE_NAME).read_bytes() == (tmp_path / "without" / PEOPLE_NAME).read_bytes()
+    remove_analysis(root, 0)
+    assert set(read_lanes(root).rows["source_key"].to_pylist()) == {"vlog", "mixed"}
+    (root / PEOPLE_NAME).unlink()
+    find_people(root)
+    (volume,) = catalogue.glob("lanes-*")
+    assert set(pq.read_table(volume)["source_key"].to_pylist()) == {"vlog", "mixed"}
+    table_path(root, "embeddings", 1).write_bytes(b"damaged")
+    assert read_lanes(root, range(4), skip_damaged=True).rows["source_key"].to_pylist() == ["mixed"]
