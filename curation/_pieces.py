@@ -29,7 +29,10 @@ _UNCUT = 1.5
 """A clip stays whole below this many pieces, so that no last piece is shorter than half of one."""
 _BLOCKS = 32
 _BLOCK_PIECES = (2, 8)
-"""The footage in a block, in pieces, if a run has little and if it has much."""
+"""The footage in a block, in pieces, if a run has little and if it has more."""
+_LARGE_BLOCKS = 256
+"""A dataset that would have more blocks gets longer ones, up to :data:`_LONGEST_BLOCK_S`."""
+_LONGEST_BLOCK_S = 3600
 
 
 @dataclass(frozen=True)
@@ -155,9 +158,20 @@ def _only(manifest: Manifest, wanted: NDArray[np.bool_]) -> Manifest:
     return replace(manifest, file=file, clips=int(wanted.sum()))
 
 
-def block_sizes(seconds: NDArray[np.float64], most_clips: int, step_s: float) -> Iterator[int]:
-    """The number of clips in each block, for clips of ``seconds[N]``: up to ``most_clips``, and a few pieces of footage."""
-    pieces = np.clip(seconds.sum() / step_s // _BLOCKS, *_BLOCK_PIECES)
+def count_block_pieces(new_s: float, all_s: float, step_s: float) -> float:
+    """The footage in a block, in pieces, for a run that decides ``new_s`` of a dataset's ``all_s`` seconds."""
+    large = min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s
+    return large if is_large(all_s, step_s) else float(np.clip(new_s / step_s // _BLOCKS, *_BLOCK_PIECES))
+
+
+def is_large(all_s: float, step_s: float) -> bool:
+    """Whether a dataset of so much footage gets blocks of more than a few pieces."""
+    return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES[1]
+
+
+def block_sizes(seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0) -> Iterator[int]:
+    """The number of clips in each block, up to ``most_clips``, for clips of ``seconds[N]`` in a dataset of ``all_s``."""
+    pieces = count_block_pieces(float(seconds.sum()), all_s, step_s)
     ends_s, at = np.concatenate([[0.0], seconds.cumsum()]), 0
     while at < len(seconds):
         fitting = int(np.searchsorted(ends_s, ends_s[at] + (pieces + 0.5) * step_s, "right")) - 1 - at

@@ -116,7 +116,7 @@ class RunConfig(Section):
     block_clips: int = Field(0, ge=0)
     """Clips of the manifest per block. The samples of one block make one shard. 0: 8 to 256 clips, depending on the size of
     the manifest, so that the first samples are written soon. With ``video.piece_s``, a block also ends after 2 to 8 pieces of
-    footage."""
+    footage or, in a large dataset, after up to an hour."""
     held_mib: int = Field(4096, ge=1)
     """Memory, in MiB, for samples that are in progress or waiting to be written. When it is used up, no new block starts. One
     block may always run, whatever it needs."""

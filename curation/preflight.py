@@ -20,7 +20,7 @@ from faceloom.config import differences
 from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._lengths import merged, stored_lengths
-from faceloom.curation._pieces import Pieces, block_sizes, cut, piece_s
+from faceloom.curation._pieces import Pieces, block_sizes, cut, is_large, piece_s
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
@@ -39,7 +39,7 @@ from faceloom.curation.config import (
     with_measures,
 )
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
-from faceloom.curation.ledger import committed
+from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
 from faceloom.curation.model_files import _overlay_weights, weights
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
@@ -179,7 +179,8 @@ def _prepare(
         pieces = cut(manifest, limit, config, known, taken_down, most_read)
         manifest, limit = pieces.manifest, limit and len(pieces.seconds)
     clips = manifest.count(limit)
-    block = config.run.block_clips or (block_clips(clips) if before is None else before.manifest.block_clips)
+    asked_block = config.run.block_clips
+    block = asked_block or (block_clips(clips) if before is None else before.manifest.block_clips)
     config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": block})})
     prints = _fingerprints(config)
     decided = config.model_dump(mode="json") | _declared(config)
@@ -205,7 +206,10 @@ def _prepare(
     elif added is not None:
         record = record.model_copy(update={"manifest": added.summary(block)})
     if pieces is not None and record is not before:
-        summary = _sized(record.manifest, before, _new_seconds(pieces, added), piece_s(config))
+        if before is not None and _unsized(before.manifest) == record.manifest:
+            summary = before.manifest  # a run that resumes keeps its blocks
+        else:
+            summary = _sized(record.manifest, pieces, added, piece_s(config), asked_block, out)
         record = record.model_copy(update={"manifest": summary})
     done = frozenset(committed(out, record.manifest.blocks))
     for fragment, source in parquet_sources([ledger_path(out, part) for part in sorted(done)]):
@@ -221,15 +225,30 @@ def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]
 
 
 def _sized(
-    summary: ManifestSummary, before: DatasetRecord | None, seconds: NDArray[np.float64], step_s: float
+    summary: ManifestSummary, pieces: Pieces, added: Additions | None, step_s: float, asked_block: int, out: Path
 ) -> ManifestSummary:
-    """``summary`` with fewer clips in a block where they are long. A run that resumes keeps its blocks."""
-    if before is not None and _unsized(before.manifest) == summary:
-        return before.manifest
-    sizes = tuple(block_sizes(seconds, summary.block_clips, step_s))
-    if all(size == summary.block_clips for size in sizes[:-1]):
+    """``summary`` with blocks that fit the length of their clips and the size of the dataset."""
+    seconds, all_s = _new_seconds(pieces, added), float(pieces.seconds.sum())
+    if is_large(all_s, step_s):
+        # The number of clips that was chosen for a small beginning does not bind a dataset that has grown large.
+        most = asked_block or max(summary.block_clips, _LARGEST_BLOCK)
+        if _fits_ledger(large := _with_sizes(summary, tuple(block_sizes(seconds, most, step_s, all_s))), out):
+            return large
+    return _with_sizes(summary, tuple(block_sizes(seconds, summary.block_clips, step_s)))
+
+
+def _with_sizes(summary: ManifestSummary, sizes: tuple[int, ...]) -> ManifestSummary:
+    if all(size == summary.block_clips for size in sizes[:-1]) and sum(sizes[-1:]) <= summary.block_clips:
         return summary
     return summary.model_copy(update={"sizes": sizes, "blocks": len(summary.earlier) + len(sizes)})
+
+
+def _fits_ledger(summary: ManifestSummary, out: Path) -> bool:
+    """Whether committed blocks have these sizes. A dataset whose record was deleted may have a release's shorter blocks."""
+    done = [block for block in sorted(committed(out, summary.blocks)) if block >= len(summary.earlier)]
+    fragments = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "of_clip"])
+    rows = (len(manifest_rows(fragment)) for fragment in fragments)
+    return all(count == summary.block_rows(block) for block, count in zip(done, rows, strict=True))
 
 
 def _unsized(summary: ManifestSummary) -> ManifestSummary:
@@ -383,7 +402,7 @@ def large_block(config: CurationConfig) -> str | None:
     The limit would not help: one block may always run.
     """
     run, most = config.run, config.window.most
-    if config.video.piece_s:  # a block has a few pieces of footage
+    if config.video.piece_s:  # a block has an hour of footage at most
         return None
     if most >= _NO_LIMIT:
         return (

@@ -14,9 +14,10 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation.footage._audio_file import UnpairedError, with_audio_file
 from faceloom.curation.footage.video import NotAFileError, Probe, VideoError, probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.runtime._keepers import offer_copy
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.storage._shared_copies import shared_copy
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
 
@@ -69,6 +70,7 @@ class LocalSource:
             except Exception as error:
                 self._error = error
                 raise
+            offer_copy(self.clip.path, self._copy)
         return str(self._copy)
 
     def told(self, text: str) -> str:
@@ -98,6 +100,11 @@ class LocalSource:
             if machine_is_at_fault(error):
                 raise
             raise FetchError(f"{where} cannot be fetched: {error.strerror or error}") from error
+
+
+def remote_source(clip: Clip) -> str | None:
+    """The URL that is fetched for ``clip``, for ``PoolSpec.source``; None for a local file."""
+    return clip.path if _is_url(clip.path) else None
 
 
 def _name_in_run(url: str) -> str:

@@ -155,6 +155,11 @@ class Manifest:
         """How many clips there are among the first ``limit``; None for all."""
         return self.clips if limit is None else min(limit, self.clips)
 
+    def _has_urls(self) -> bool:
+        with pq.ParquetFile(self.file) as file:
+            paths = (batch["path"] for batch in file.iter_batches(columns=["path"]))
+            return any(pc.any(pc.match_substring(each, "://")).as_py() for each in paths)
+
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
         """The first ``limit`` clips (by default all) in order, ``size`` at a time."""
         left = self.count(limit)

@@ -152,8 +152,9 @@ def pool_settings(config: CurationConfig, hardware: Hardware) -> dict[str, Any]:
         name: {} if getattr(config.run, name).workers else {"cpus": math.floor(cpus * shrink * 16) / 16}
         for name, cpus in (("face", face), ("flow", flow))
     }
-    # Each worker's samples wait for the other pieces of their block.
-    held = {"held_mib": max(config.run.held_mib, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
+    # Each worker's samples wait for the other pieces of their block, and each node works on its own blocks.
+    of_nodes = config.run.held_mib * max(1, len(hardware.nodes))
+    held = {"held_mib": max(of_nodes, round(_HELD_MIB_PER_CPU * hardware.total("CPU")))}
     pools["face"] |= _kept_frames(config, for_faces, face * shrink, face_gib)
     if not on_gpus:
         return {"run": pools | held}

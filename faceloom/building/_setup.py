@@ -3,7 +3,7 @@
 import errno
 import math
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -33,6 +33,7 @@ from faceloom.curation.preflight import (
 )
 from faceloom.errors import UserError
 from faceloom.runtime import _foreseen
+from faceloom.runtime._keepers import keeping_sources
 from faceloom.runtime.cluster import connect
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.storage.overwriting import refuse_foreign
@@ -75,7 +76,7 @@ class Setup:
         unless that takes ``downloads``.
         """
         footage = self.request.footage
-        with attempts(self.config.storage) as transfers:
+        with attempts(self.config.storage) as transfers, ExitStack() as self._until_the_end:
             manifest = transfers.scratch.file(".parquet")
             try:
                 self.say(list_footage(footage, manifest, self.request.columns))
@@ -143,6 +144,8 @@ class Setup:
         """Bring the models of ``plan`` here, join or start the cluster, and fit the plan to it."""
         bring_to_node(weights(plan.config))
         connect(self.request.address)
+        if self.request.target is not None and plan.config.storage.kept_mib and plan._listed._has_urls():
+            self._until_the_end.enter_context(keeping_sources(plan.config.storage))
         return self.fit_plan(manifest, plan)
 
     def say(self, lines: Iterable[str]) -> None:

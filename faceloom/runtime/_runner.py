@@ -103,6 +103,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         item_mib: int = 0,
         held_mib: float = math.inf,
         close: Callable[[Any], ray.ObjectRef] | None = None,
+        source: Callable[[ItemT], str | None] | None = None,
     ) -> Engine[ItemT, ResultT]:
         """An engine whose workers are the actors that ``start`` makes. Their ``method`` returns an item's result and payload.
 
@@ -118,6 +119,7 @@ class Runner(ABC, Generic[ItemT, ResultT]):
             recycle_after=recycle_after,
             needs=pool.needs,
             close=close,
+            source=source,
         )
         return Engine(
             self,

@@ -190,6 +190,7 @@ class Engine(Generic[ItemT, ResultT]):
             self._write_complete()
             for pool in reversed(self._pools):
                 pool.dispatch()
+            self._employ_idle()
             if self._all_opened and not self._open and not self._writing:
                 self._show(time.monotonic())
                 return
@@ -203,6 +204,17 @@ class Engine(Generic[ItemT, ResultT]):
                 self._ticked = now
                 self._tick(now)
 
+    def _employ_idle(self) -> None:
+        """Open more blocks for idle workers. Only if that fails do they take the sources of other nodes."""
+        first = self._pools[0]
+        while first.idle and not first.queue:
+            self._admit()
+            if not first.queue:
+                break
+            first.dispatch()
+        for pool in self._pools:
+            pool.share_out()
+
     def _awaited(self) -> list[ray.ObjectRef]:
         return [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
 
@@ -212,6 +224,7 @@ class Engine(Generic[ItemT, ResultT]):
             for worker in pool.overdue(now):
                 self._lost(pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s")
             pool.ask_again()
+            pool.release_stranded(now)
         if now - self._resized >= _RESIZE_S:
             self._resized = now
             self._follow_cluster()
@@ -224,7 +237,7 @@ class Engine(Generic[ItemT, ResultT]):
         if not self._all_opened:
             return
         for pool in self._pools[:-1]:
-            if not pool.queue:
+            if not pool.queued:
                 pool.dismiss_idle()
             if pool.has_jobs:
                 return
@@ -255,7 +268,7 @@ class Engine(Generic[ItemT, ResultT]):
         self._progress.waiting = {}
         for pool in self._pools:
             name = pool.spec.name
-            if pool.living or pool.doubted or pool.unheard or not pool.queue:
+            if pool.living or pool.doubted or pool.unheard or not pool.queued:
                 self._starved.pop(name, None)
                 continue
             since = self._starved.setdefault(name, now)
@@ -291,7 +304,7 @@ class Engine(Generic[ItemT, ResultT]):
         If no block is open, the next one is always opened.
         """
         first = self._pools[0]
-        while not self._all_opened and len(first.queue) < max(1, first.target - first.living):
+        while not self._all_opened and first.wants_jobs:
             held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
             if self._open and held * self._item_mib >= self._held_mib:
                 return

@@ -16,7 +16,9 @@ import ray
 from ray.exceptions import RayActorError, RayError
 
 from faceloom.errors import UserError
+from faceloom.runtime._affinity import Affinity
 from faceloom.runtime._gpus import GpuHealth, GpuPlace, whereabouts
+from faceloom.runtime._keepers import find_kept
 from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
@@ -27,6 +29,8 @@ _DOOMED = 20
 _FAILED_STARTS = 3
 _LOST_STARTS = 12
 _CLOSING_S = 5.0
+_AHEAD, _AHEAD_PER_WORKER = 4096, 16
+"""So many jobs may wait for their nodes while work is sought for the others."""
 
 
 @dataclass(frozen=True)
@@ -64,6 +68,9 @@ class PoolSpec(Generic[ItemT, ResultT]):
     """With this, the payloads end with one of the whole item. It gives the first result with a reference to that."""
     backlog: int = 0
     """So many jobs may wait for each worker before another starts on demand: as many as take the time of a start."""
+    source: Callable[[ItemT], str | None] | None = None
+    """The URL that a worker must fetch for an item, if any. Items with the same one go to the same node, unless other nodes
+    would stay idle."""
 
 
 Stage = PoolSpec
@@ -136,6 +143,7 @@ class Pool(Generic[ItemT, ResultT]):
         self.gpus = GpuHealth(spec.name)
         self._benched: list[Worker[ItemT, ResultT]] = []
         """They only occupy bad GPUs, and do not count as workers."""
+        self._affinity: Affinity[Job[ItemT, ResultT]] = Affinity(find_kept() if spec.source else {})
         self._failed_starts = 0
         self._lost_starts = 0
         self._failures_in_row = 0
@@ -157,15 +165,32 @@ class Pool(Generic[ItemT, ResultT]):
         return [*self.busy, *self.starting, *self.doubted]
 
     @property
+    def queued(self) -> int:
+        """Jobs that wait for any worker, or for one on a certain node."""
+        return len(self.queue) + self._affinity.waiting
+
+    @property
+    def wants_jobs(self) -> bool:
+        """Whether no job waits that any worker could take, or fewer than there are workers still to come."""
+        if self._affinity.waiting >= _AHEAD + _AHEAD_PER_WORKER * self.target:
+            return False
+        return not self.queue or self.queued < self.target - self.living
+
+    @property
     def has_jobs(self) -> bool:
         """Whether any job is queued, in work, or waiting for a certain worker."""
         promised = any(worker.job is not None for worker in self.starting.values())
-        return bool(self.queue or self.busy or self.doubted or self.unheard or promised)
+        return bool(self.queued or self.busy or self.doubted or self.unheard or promised)
 
     def dispatch(self) -> None:
         """Give queued jobs to idle workers, and start workers for the other jobs as far as there is room."""
+        if self._affinity.waiting:
+            self.idle = [worker for worker in self.idle if not self._take_waiting(worker)]
         postponed = []
         while self.idle and self.queue:
+            if self._binding_source(self.queue[0]) is not None:
+                self._dispatch_by_source()
+                continue
             job = self.queue.popleft()
             if job.stale:
                 continue
@@ -175,6 +200,19 @@ class Pool(Generic[ItemT, ResultT]):
                 postponed.append(job)
         self.queue.extendleft(reversed(postponed))
         self._grow()
+
+    def share_out(self) -> None:
+        """Let workers for whom no other work was found take jobs that have waited long for another node."""
+        if self._affinity.waiting and self.idle:
+            for node in {worker.node for worker in self.idle}:
+                self._affinity.hand_over(node, time.monotonic())
+            self.dispatch()
+
+    def release_stranded(self, now: float) -> None:
+        """Queue the jobs again that wait for a node without workers."""
+        if self.spec.source is not None:
+            staffed = {worker.node for worker in (*self.idle, *self.busy.values())}
+            self.queue.extendleft(reversed(self._affinity.release(staffed, now)))
 
     def dismiss_idle(self) -> None:
         """Stop the idle workers. Others start if jobs come after all."""
@@ -315,6 +353,37 @@ class Pool(Generic[ItemT, ResultT]):
         for worker in (*everyone, *self._benched):
             ray.kill(worker.actor)
 
+    def _source_of(self, job: Job[ItemT, ResultT]) -> str | None:
+        return self.spec.source(job.case.item) if self.spec.source else None
+
+    def _take_waiting(self, worker: Worker[ItemT, ResultT]) -> bool:
+        """Give ``worker`` a job that waits for its node. Returns whether there was one."""
+        while (job := self._affinity.take(worker.node)) is not None:
+            if not job.stale:
+                self._submit(worker, job)
+                return True
+        return False
+
+    def _dispatch_by_source(self) -> None:
+        """Serve the queue up to the first job that any node may take."""
+        nodes: dict[str | None, list[Worker[ItemT, ResultT]]] = {}
+        for worker in self.idle:
+            nodes.setdefault(worker.node, []).append(worker)
+        while nodes and self.queue and (source := self._binding_source(self.queue[0])) is not None:
+            job, node = self.queue.popleft(), self._affinity.find_node(source)
+            if node is not None and node not in nodes:
+                self._affinity.hold(job, node, time.monotonic())
+                continue
+            node = node or max(nodes, key=lambda each: len(nodes[each]))
+            self._submit(nodes[node].pop(), job)
+            if not nodes[node]:
+                del nodes[node]
+        self.idle = [worker for worker in self.idle if worker.job is None]
+
+    def _binding_source(self, job: Job[ItemT, ResultT]) -> str | None:
+        """A job that has lost a worker is bound to no node, so that it can avoid a bad GPU."""
+        return None if job.stale or job.failed_on else self._source_of(job)
+
     def _take_idle(self, job: Job[ItemT, ResultT]) -> Worker[ItemT, ResultT] | None:
         """An idle worker for ``job``; None if it should wait for a busy one, on whose GPU it has not failed yet."""
         for worker in reversed(self.idle):
@@ -344,7 +413,7 @@ class Pool(Generic[ItemT, ResultT]):
             self._start(None)
 
     def _is_behind(self) -> bool:
-        return len(self.queue) > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
+        return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
         actor = self.spec.create()
@@ -355,6 +424,8 @@ class Pool(Generic[ItemT, ResultT]):
         worker.job, worker.since = job, time.monotonic()
         worker.until = worker.since + spec.deadline_s
         worker.served += 1
+        if (source := self._source_of(job)) is not None:
+            self._affinity.note(source, worker.node)
         worker.allowance = spec.allow(worker.actor, job.case.item) if spec.allow is not None else None
         called = spec.submit(worker.actor, job.case.item, job.result, job.payload)
         if isinstance(called, ray.ObjectRefGenerator):

@@ -100,3 +100,8 @@ def local_path(text: AnyPath) -> Path:
 def is_remote(path: PurePath) -> bool:
     """Whether ``path`` lies behind a URL. It can then neither be renamed nor be given to a program that opens files."""
     return not isinstance(path, PurePath)
+
+
+def _is_url(text: str) -> bool:
+    """Whether :func:`location` would make a remote path of ``text``. Much quicker than making it."""
+    return (url := _URL.match(text)) is not None and url[1].lower() not in ("file", "local")

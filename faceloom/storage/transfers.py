@@ -41,6 +41,9 @@ class StorageConfig(Section):
     """Folder for copies of remote files, on a disk of the node. By default the system's (``TMPDIR``)."""
     source_mib: int = Field(4096, ge=1)
     """Size in MiB of the largest remote source that is copied to the scratch folder. Each worker has one at a time."""
+    kept_mib: int = Field(102_400, ge=0)
+    """MiB of remote sources that each node keeps in the scratch folder for the export of the same build. A tenth of the disk
+    stays free, and 20 GiB at least."""
 
 
 class Attempts:

@@ -8,7 +8,7 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from faceloom.curation import _lengths, workers
+from faceloom.curation import _lengths, _pieces, workers
 from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._pieces import piece_s, pieces_of
 from faceloom.curation._pipeline import fetch
@@ -207,3 +207,37 @@ def test_the_progress_has_minutes_if_they_are_known():
 
 def test_a_record_says_nothing_of_pieces_that_are_off():
     assert "piece_s" not in CurationConfig().model_dump()["video"]
+
+
+def long_sources(footage, count):
+    return [footage.clip(f"36000_{number}") for number in range(count)]
+
+
+def minutes_of_blocks(plan):
+    return {round(seconds.sum() / 60) for seconds in list(plan._seconds().values())[:-1]}
+
+
+def test_a_large_build_has_blocks_of_an_hour_even_if_it_began_small(footage):
+    clips = [footage.clip("400"), *long_sources(footage, 30)]
+    assert minutes_of_blocks(footage.plan(clips)) <= {59, 60}
+    footage.carry_out(footage.plan(clips, 1))
+    assert minutes_of_blocks(footage.plan(clips)) <= {59, 60}
+
+
+def test_a_small_addition_to_a_large_build_has_long_blocks(footage, monkeypatch):
+    monkeypatch.setattr(_pieces, "_LARGE_BLOCKS", 2)
+    footage.carry_out(footage.plan([footage.clip("1200")]))
+    assert footage.plan([footage.clip("1200"), footage.clip("600")]).record.manifest.sizes == (10,)
+    whole(footage.plan([footage.clip("1200"), footage.clip("600")]))
+    assert not verify(footage.out)
+
+
+@pytest.mark.parametrize("longest_s", [0, 3600])
+def test_a_large_run_keeps_the_blocks_that_it_began_with_even_without_its_record(footage, monkeypatch, longest_s):
+    clips = long_sources(footage, 5)
+    with monkeypatch.context() as released:
+        released.setattr(_pieces, "_LONGEST_BLOCK_S", longest_s)
+        footage.carry_out(begun := footage.plan(clips), [1], False)
+    assert footage.plan(clips).record.manifest == begun.record.manifest
+    (footage.out / "dataset.json").unlink()
+    assert footage.plan(clips).record.manifest == begun.record.manifest

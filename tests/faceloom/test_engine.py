@@ -1,5 +1,6 @@
 """The engine with workers that do as they are told, on a true Ray."""
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,10 +10,16 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
+from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline import fetch
+from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.runtime._keepers import find_kept, keeping_sources
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
+from faceloom.storage import _kept_copies
+from faceloom.storage.transfers import StorageConfig
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
 
@@ -405,3 +412,19 @@ def test_a_stream_may_have_more_parts_than_expected_and_break_off(chain: Chain) 
     names = [f"{name}{part}" for name in "ab" for part in range(3)]
     assert chain.block(0) == f"{[f'{name}:None' for name in names]} {[[name] for name in names]}"
     assert progress.losses == {"work: WorkerDied": 1, "work: MemoryError": 1}
+
+
+def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, monkeypatch) -> None:
+    disk = shutil.disk_usage(tmp_path)
+    if _kept_copies._is_in_memory(tmp_path) or disk.free < max(disk.total / 8, 22 << 30):
+        pytest.skip("this disk has no room to keep anything")
+    config, clip = StorageConfig(scratch=str(tmp_path)), Clip("test", "a", "memory://a.mp4")
+    monkeypatch.setattr(fetch, "download", fetched := Mock(side_effect=lambda _, copy, __: copy.write_text("a")))
+    with keeping_sources(config):
+        for _step in ("curation", "export"):
+            source = fetch.LocalSource(clip, config)
+            assert Path(source.path(StepClock())).read_text() == "a"
+            source.close()
+        assert find_kept() == {fetch.remote_source(clip): ray.get_runtime_context().get_node_id()}
+    assert fetched.call_count == 1
+    assert not list(tmp_path.rglob("*.mp4"))

@@ -2,11 +2,14 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
+from faceloom.storage import _kept_copies
 from faceloom.storage._shared_copies import shared_copy
 from faceloom.storage.scratch import Scratch
+from faceloom.storage.transfers import StorageConfig
 
 
 @pytest.mark.parametrize("first_fails", [False, True])
@@ -40,3 +43,20 @@ def test_half_a_copy_of_a_killed_process_is_not_taken(tmp_path):
     with Scratch(str(tmp_path)) as killed, Scratch(str(tmp_path)) as own:
         (killed.folder / "a.mp4").write_bytes(b"half")
         assert shared_copy(own, "a.mp4", lambda path: path.write_bytes(b"whole")).read_bytes() == b"whole"
+
+
+def test_a_node_keeps_the_first_copies_that_fit_and_gives_way_on_a_full_disk(tmp_path, monkeypatch):
+    disk, made = SimpleNamespace(total=1 << 40, free=1 << 39), []
+    monkeypatch.setattr(_kept_copies.shutil, "disk_usage", lambda _: disk)
+    monkeypatch.setattr(_kept_copies, "_is_in_memory", lambda _: False)
+    kept = _kept_copies.KeptCopies(StorageConfig(scratch=str(tmp_path), kept_mib=2))
+    for name in "abcabc":
+        with Scratch(str(tmp_path)) as own:
+            copy = shared_copy(own, name, lambda path: (made.append(path.name), path.write_bytes(bytes(1 << 20))))
+            kept.keep(name, str(copy))
+    assert (made, kept.list_urls()) == ([*"abcc"], [*"ab"])
+    disk.free = 1 << 36
+    kept.make_room()
+    assert not kept.list_urls()
+    kept.close()
+    assert not [path for path in tmp_path.rglob("*") if path.is_file()]
