@@ -2,8 +2,12 @@
 
 import io
 import math
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -14,16 +18,35 @@ from faceloom.curation.footage._length import local_length_s
 from faceloom.curation.footage._remote_length import NoRanges, remote_length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
+from faceloom.host._counting import counting, showing_counts
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.subprocesses import _Pool
-from faceloom.shards._format.storage import read_bytes, write_atomic
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards.dataset import _LENGTHS_NAME
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
 LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16
 _LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
+_BATCH_CLIPS, _TASK_CLIPS = 1024, 256
+_CLUSTER_CLIPS = 4096
+"""From so many clips on, a cluster reads their lengths."""
+_STORED_EVERY_S = 30.0
+
+
+@dataclass(frozen=True)
+class Reading:
+    """How a plan gets the lengths that it lacks."""
+
+    most: float = math.inf
+    """A plan that is only shown may stop after so many."""
+    store_in: Path | None = None
+    """The dataset that stores them as they arrive."""
+    join: Callable[[], float] | None = None
+    """Joins the run's cluster, if that is running, and returns its CPUs; otherwise 0."""
 
 
 def stored_lengths(out: Path) -> NDArray[Any]:
@@ -52,8 +75,11 @@ class LengthReader:
     A file that takes more than ``deadline_s`` has no length. See :func:`length_s` for ``trusted_below_s``.
     """
 
-    def __init__(self, storage: StorageConfig, trusted_below_s: float, deadline_s: float) -> None:
-        self._storage, self._deadline_s = storage, deadline_s
+    def __init__(
+        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = _READERS
+    ) -> None:
+        self._storage, self._deadline_s, self._processes = storage, deadline_s, processes
+        self.make_single = partial(LengthReader, storage, trusted_below_s, deadline_s, 1)
         self._local = _Pool(partial(local_length_s, trusted_below_s=trusted_below_s))
         self._remote = _Pool(partial(remote_length_s, storage=storage, trusted_below_s=trusted_below_s))
 
@@ -66,7 +92,7 @@ class LengthReader:
         remote = [path for path, where in places.items() if is_remote(where)]
         local = [path for path, where in places.items() if not is_remote(where)]
         found = dict(zip(local, self._of_files([str(places[path].absolute()) for path in local]), strict=True))
-        answers = self._remote.map(remote, _readers(len(remote), _REMOTE_FILES), self._deadline_s)
+        answers = self._remote.map(remote, self._count_readers(len(remote), _REMOTE_FILES), self._deadline_s)
         for path, answer in zip(remote, list(answers), strict=True):
             found[path] = self._of_copy(places[path]) if isinstance(answer, NoRanges) else answer
         return [
@@ -82,7 +108,7 @@ class LengthReader:
         self._remote.close()
 
     def _of_files(self, paths: Sequence[str]) -> list[float | None]:
-        return list(self._local.map(paths, _readers(len(paths), _LOCAL_FILES), self._deadline_s))
+        return list(self._local.map(paths, self._count_readers(len(paths), _LOCAL_FILES), self._deadline_s))
 
     def _of_copy(self, where: Path) -> float | None:
         try:
@@ -92,6 +118,61 @@ class LengthReader:
         except (OSError, ValueError, TooLarge, UserError):
             return None
 
+    def _count_readers(self, files: int, each: int) -> int:
+        return min(self._processes, 1 + files // each)
 
-def _readers(files: int, each: int) -> int:
-    return min(_READERS, 1 + files // each)
+
+def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
+    """Whether a cluster reads the lengths of so many ``clips`` sooner than the driver."""
+    return clips >= _CLUSTER_CLIPS and count_cpus() > _READERS
+
+
+def read_lengths(
+    clips: Iterator[Clip], ids: NDArray[np.uint64], reader: LengthReader, reading: Reading
+) -> NDArray[Any]:
+    """The lengths of ``clips``, which have these ``ids``, in their order."""
+    table = np.zeros(len(ids), LENGTH)
+    table["clip"], table["seconds"] = ids, math.nan
+    if reading.join is not None and uses_cluster(len(ids), reading.join):
+        batches = _read_on_cluster(clips, reader)
+    else:
+        batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
+    positions, stored_s = counting(range(len(ids)), len(ids), "length"), time.monotonic()
+    for seconds in batches:
+        table["seconds"][list(islice(positions, len(seconds)))] = seconds
+        if reading.store_in is not None and time.monotonic() - stored_s >= _STORED_EVERY_S:
+            # What could not be read is asked again: the user may stop this run to mend its storage.
+            _add_lengths(reading.store_in, table[~np.isnan(table["seconds"])])
+            stored_s = time.monotonic()
+    return table
+
+
+def _add_lengths(out: Path, table: NDArray[Any]) -> None:
+    make_folder(out)
+    with writing(out, "curate"):
+        store_lengths(out, merged(stored_lengths(out), table))
+
+
+def _read_on_cluster(clips: Iterator[Clip], reader: LengthReader) -> Iterator[list[float]]:
+    placed = (clip if _is_url(clip.path) else replace(clip, path=str(location(clip.path).absolute())) for clip in clips)
+    answers = map_tasks(partial(_read_in_task, reader.make_single), _batched(placed, _TASK_CLIPS), "batch")
+    while True:
+        with showing_counts(None):
+            some = list(islice(answers, _READERS))
+        if not some:
+            return
+        # The pieces must not depend on which node was asked, so the driver has the last word on a failure.
+        again = iter(reader.lengths([clip for _, failed in some for clip in failed]))
+        yield [next(again) if math.isnan(each) else each for seconds, _ in some for each in seconds]
+
+
+def _read_in_task(make_reader: Callable[[], LengthReader], clips: list[Clip]) -> tuple[list[float], list[Clip]]:
+    """The lengths, and the clips that have none."""
+    with closing(make_reader()) as reader:
+        seconds = reader.lengths(clips)
+    return seconds, [clip for clip, each in zip(clips, seconds, strict=True) if math.isnan(each)]
+
+
+def _batched(clips: Iterator[Clip], size: int) -> Iterator[list[Clip]]:
+    while batch := list(islice(clips, size)):
+        yield batch

@@ -7,20 +7,20 @@ import math
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import compress
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom.curation._lengths import LENGTH, LengthReader, merged, stored_lengths
-from faceloom.curation.additions import _READ_CLIPS, _ids
+from faceloom.curation._lengths import LENGTH, LengthReader, Reading, merged, read_lengths, stored_lengths
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import _LONGEST_H
-from faceloom.curation.manifest._unboxed import stays_out
-from faceloom.curation.manifest.clips import SCHEMA, Clip, Manifest, record_batches
+from faceloom.curation.manifest._unboxed import find_taken_down
+from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
 from faceloom.shards._format.receipts import KeptOut
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import current
@@ -46,6 +46,8 @@ class Pieces:
     """What the dataset is to store: see :mod:`faceloom.curation._lengths`."""
     unread: int = 0
     """Clips that count as one piece, because their files were not asked."""
+    made_with: object = None
+    """All that decides the pieces besides ``listed`` and ``lengths``."""
 
 
 def piece_s(config: CurationConfig) -> float:
@@ -71,89 +73,111 @@ def same_pieces(dataset: Path, config: CurationConfig) -> list[str]:
     return [f"video.piece_frames={_piece_frames(was)}"] if long.any() else []
 
 
-def pieces_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, float]]:
-    """The pieces of a clip that lasts ``seconds``, each with its seconds. It stays whole if they are NaN or too many."""
-    if not _UNCUT * step_s <= seconds <= _LONGEST_H * 3600:
-        return [(clip, seconds if seconds < _UNCUT * step_s else 0.0)]
-    if clip.person_id is not None and clip.may_show is None and clip.box is None and not clip.single_shot:
-        clip = replace(clip, person_id=None, may_show=clip.person_id)  # the whole of a piece may show the host
-    count = int(seconds / step_s + 0.5)
-    starts = [clip.t0_s, *(round(clip.t0_s + number * step_s, 6) for number in range(1, count))]
-    spans = zip(
-        starts, [*starts[1:], clip.t1_s], [*[step_s] * (count - 1), seconds - (count - 1) * step_s], strict=True
-    )
-    return [(replace(clip, t0_s=t0_s, t1_s=t1_s), lasts_s) for t0_s, t1_s, lasts_s in spans]
-
-
 def cut(
     manifest: Manifest,
     limit: int | None,
     config: CurationConfig,
     known: NDArray[Any],
     taken_down: KeptOut,
-    most_read: float = math.inf,
+    reading: Reading,
+    earlier: Pieces | None = None,
 ) -> Pieces:
-    """Cut the first ``limit`` clips. Only files of clips whose lengths are not ``known`` are read, at most ``most_read``.
+    """Cut the first ``limit`` clips. Only files are read whose lengths neither are ``known`` nor were found ``earlier``.
 
     Clips that were taken down stay whole, as receipts know them. So do copies, which are rejected unseen.
     """
-    step_s, known_ids = piece_s(config), np.ascontiguousarray(known["clip"])
-    found, ids, seconds, unread, is_cut = [known], [], [], 0, False
-    file = current().scratch.file(".parquet")
+    step_s = piece_s(config)
+    made_with = limit, step_s, taken_down
+    if earlier is not None:
+        known = merged(known, earlier.lengths)
+        is_same = (earlier.listed, earlier.made_with) == (manifest, made_with)
+        if is_same and not earlier.unread and known.tobytes() == earlier.lengths.tobytes():
+            return earlier
+    table, missing, copies = _look_up(manifest, limit, known, _UNCUT * step_s)
+    stays_out = find_taken_down(manifest, missing | (table["seconds"] >= _UNCUT * step_s), taken_down)
+    table["seconds"][stays_out] = 0.0
+    missing &= ~stays_out
+    asked = missing & (missing.cumsum() <= reading.most)
     reader = LengthReader(config.storage, _UNCUT * step_s, config.run.face.deadline_s)
-    with closing(reader), pq.ParquetWriter(file, SCHEMA) as writer:
-        for clips in manifest.blocks(_READ_CLIPS, limit):
-            table, missing = _looked_up(clips, known, known_ids, _UNCUT * step_s, taken_down)
-            asked = missing[: int(min(most_read, len(missing)))]
-            most_read, unread = most_read - len(asked), unread + len(missing) - len(asked)
-            table["seconds"][asked] = reader.lengths([clips[at] for at in asked])
-            # A copy stays whole, also when its original has left the manifest.
-            copies = [at for at, clip in enumerate(clips) if clip.duplicate_of and not table["seconds"][at]]
-            found.append(table[asked + copies])
-            lasting = zip(clips, table["seconds"].tolist(), strict=True)
-            pieces = [piece for clip, lasts_s in lasting for piece in pieces_of(clip, lasts_s, step_s)]
-            is_cut = is_cut or len(pieces) > len(clips)
-            seconds.append(np.array([lasts_s for _, lasts_s in pieces]))
-            for batch in record_batches(piece for piece, _ in pieces):
-                ids.append(_ids(batch["clip_id"].to_pylist()))
-                writer.write_batch(batch)
-    lengths, lasts = merged(*found), np.concatenate(seconds)
-    if not is_cut:
-        file.unlink()
-        return Pieces(manifest, manifest, lasts, lengths, unread)
+    with closing(reader):
+        table[asked] = read_lengths(manifest._chosen(asked), table["clip"][asked], reader, reading)
+    # A copy stays whole, also when its original has left the manifest.
+    lengths = merged(known, table[asked | (copies & (table["seconds"] == 0))])
+    made, seconds = _split(manifest, table["seconds"], step_s)
+    return Pieces(manifest, made, seconds, lengths, int((missing & ~asked).sum()), made_with)
+
+
+def _look_up(
+    manifest: Manifest, limit: int | None, known: NDArray[Any], uncut_s: float
+) -> tuple[NDArray[Any], NDArray[np.bool_], NDArray[np.bool_]]:
+    """The lengths of the clips as far as no file need be read, which clips lack one, and which are copies."""
+    table = np.zeros(manifest.count(limit), LENGTH)
+    copies, spans_s = np.zeros(len(table), bool), np.zeros(len(table))
+    for place, rows in manifest._rows(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
+        table["clip"][place] = _parse_ids(rows["clip_id"])
+        copies[place] = np.asarray(rows["duplicate_of"].is_valid())
+        spans_s[place] = np.asarray(pc.subtract(rows["t1_s"], rows["t0_s"]).fill_null(math.inf))
+    has_length = spans_s < uncut_s
+    table["seconds"][has_length] = np.maximum(0.0, spans_s[has_length])
+    if len(known):
+        nearest = known.take(np.searchsorted(known["clip"], table["clip"]), mode="clip")
+        is_known = nearest["clip"] == table["clip"]
+        table[is_known] = nearest[is_known]
+        has_length |= is_known
+    return table, ~has_length & ~copies, copies
+
+
+def _split(manifest: Manifest, seconds: NDArray[np.float64], step_s: float) -> tuple[Manifest, NDArray[np.float64]]:
+    """The pieces of the clips that last ``seconds``, and their seconds. A clip stays whole if these are NaN or too many."""
+    seconds = np.where((seconds < _UNCUT * step_s) | (seconds <= _LONGEST_H * 3600), seconds, 0.0)
+    counts = np.where(seconds < _UNCUT * step_s, 1, (seconds / step_s + 0.5).astype(np.int64))
+    if (counts == 1).all():
+        return manifest, seconds
+    lasts = np.full(counts.sum(), step_s)
+    lasts[counts.cumsum() - 1] = seconds - (counts - 1) * step_s
+    file, ids = current().scratch.file(".parquet"), []
+    with pq.ParquetWriter(file, SCHEMA) as writer:
+        for place, rows in manifest._rows(len(seconds)):
+            is_long = counts[place] > 1
+            pieces = _cut_rows(rows.filter(is_long), counts[place][is_long], step_s)
+            order = np.repeat(np.arange(len(rows)), counts[place])
+            order[is_long[order]] = len(rows) + np.arange(len(pieces))
+            whole = pa.RecordBatch.from_arrays([rows[name] for name in SCHEMA.names], schema=SCHEMA)
+            writer.write_table(table := pa.Table.from_batches([whole, pieces]).take(order))
+            ids.append(_parse_ids(table["clip_id"]))
     # Spans of a manifest may overlap, and then share pieces.
     first = np.zeros(len(lasts), bool)
     first[np.unique(np.concatenate(ids), return_index=True)[1]] = True
     made = replace(manifest, file=file, clips=len(lasts))
-    return Pieces(manifest, made if first.all() else _only(made, first), lasts[first], lengths, unread)
+    return made if first.all() else _only(made, first), lasts[first]
 
 
-def _looked_up(
-    clips: list[Clip], known: NDArray[Any], known_ids: NDArray[np.uint64], uncut_s: float, taken_down: KeptOut
-) -> tuple[NDArray[Any], list[int]]:
-    """The lengths of ``clips`` as far as no file need be read, and the positions of the others."""
-    table = np.zeros(len(clips), LENGTH)
-    table["clip"] = _ids([clip.clip_id for clip in clips])
-    first, stop = np.searchsorted(known_ids, table["clip"]), np.searchsorted(known_ids, table["clip"], "right")
-    missing = []
-    for at, clip in enumerate(clips):
-        if stays_out(clip, taken_down):
-            continue
-        if first[at] < stop[at]:
-            table["seconds"][at] = known["seconds"][first[at]]
-        elif clip.t1_s is not None and clip.t1_s - clip.t0_s < uncut_s:
-            table["seconds"][at] = max(0.0, clip.t1_s - clip.t0_s)
-        elif clip.duplicate_of is None:
-            missing.append(at)
-    return table, missing
+def _cut_rows(rows: pa.RecordBatch, counts: NDArray[np.int64], step_s: float) -> pa.RecordBatch:
+    """So many pieces of each of the ``rows`` of a manifest."""
+    starts: list[float] = []
+    ends: list[float | None] = []
+    for t0_s, t1_s, count in zip(rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), counts.tolist(), strict=True):
+        cuts = [round(t0_s + number * step_s, 6) for number in range(1, count)]
+        starts += [t0_s, *cuts]
+        ends += [*cuts, t1_s]
+    pieces = rows.take(np.repeat(np.arange(len(rows)), counts))
+    # The whole of a piece may show the host.
+    is_sure = pc.or_(pieces["box"].is_valid(), pieces["single_shot"].fill_null(False))
+    stays = pc.or_(is_sure, pieces["may_show"].is_valid())
+    changed = {
+        "t0_s": pa.array(starts, pa.float64()),
+        "t1_s": pa.array(ends, pa.float64()),
+        "person_id": pc.if_else(stays, pieces["person_id"], None),
+        "may_show": pc.if_else(stays, pieces["may_show"], pieces["person_id"]),
+    }
+    return _with_ids({name: pieces[name] for name in SCHEMA.names} | changed)
 
 
 def _only(manifest: Manifest, wanted: NDArray[np.bool_]) -> Manifest:
     file = current().scratch.file(".parquet")
-    clips = (clip for block in manifest.blocks(_READ_CLIPS) for clip in block)
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for batch in record_batches(compress(clips, wanted)):
-            writer.write_batch(batch)
+        for place, rows in manifest._rows():
+            writer.write_batch(rows.filter(wanted[place]))
     manifest.file.unlink()
     return replace(manifest, file=file, clips=int(wanted.sum()))
 

@@ -10,14 +10,12 @@ from numpy.typing import NDArray
 
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import _unboxed
-from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
 from faceloom.errors import UserError
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import LEDGER_FOLDER, ManifestSummary, ledger_path
 from faceloom.storage.location import AnyPath, location
-
-_READ_CLIPS = 4096
 
 
 @dataclass(frozen=True)
@@ -49,13 +47,13 @@ class Additions:
             yield block
 
     def _new(self) -> Iterator[Clip]:
-        for clips in self.manifest.blocks(_READ_CLIPS, self.limit):
-            for clip, known in zip(clips, _among(clips, self.known), strict=True):
-                if known or _unboxed.stays_out(clip, self.taken_down):
-                    continue
-                # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
-                copied = self.copies.get((clip.dataset, clip.source_key))
-                yield replace(clip, duplicate_of=copied) if copied and not clip.duplicate_of else clip
+        is_new = self._is_new
+        if is_new is None:
+            _, is_new = _sort_clips(self.manifest, self.limit, self.known, self.taken_down)
+        for clip in self.manifest._chosen(is_new):
+            # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
+            copied = self.copies.get((clip.dataset, clip.source_key))
+            yield replace(clip, duplicate_of=copied) if copied and not clip.duplicate_of else clip
 
     def summary(self, block_clips: int) -> ManifestSummary:
         """What the dataset's record says of its manifests when the new clips are in it."""
@@ -104,38 +102,36 @@ def _blocks(out: Path) -> int:
 
 def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut) -> Additions:
     done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, [np.empty(0, np.uint64)]
-    fragments = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "of_clip"])
+    paths = [ledger_path(out, block) for block in done]
+    fragments = read_fragments(paths, ["clip_id", "of_clip"])
     for block, fragment in zip(done, fragments, strict=True):
-        ids.append(_ids(manifest_rows(fragment)["clip_id"].to_pylist()))
+        ids.append(_parse_ids(manifest_rows(fragment)["clip_id"]))
         rows[block] = len(ids[-1])
-    outcomes = read_fragments([ledger_path(out, block) for block in done], ["clip_id", "outcome"])
+    outcomes = read_fragments(paths, ["clip_id", "outcome"])
     known = np.sort(np.concatenate([*ids, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
-    found = refused = 0
-    is_new = bytearray()
+    is_known, new = _sort_clips(manifest, limit, known, taken_down)
+    refused = int((~is_known & ~new).sum())
     copies: dict[tuple[str, str], str] = {}
-    for clips in manifest.blocks(_READ_CLIPS, limit):
-        for clip, is_known in zip(clips, _among(clips, known), strict=True):
-            stays_out = not is_known and _unboxed.stays_out(clip, taken_down)
-            refused += stays_out
-            is_new.append(not (is_known or stays_out))
-            if not is_known:
-                continue
-            found += 1
-            if clip.duplicate_of:
-                copies.setdefault((clip.dataset, clip.duplicate_of), clip.source_key)
-    if len(known) and not found and not refused:
+    for place, batch in manifest._rows(limit, ["dataset", "source_key", "duplicate_of"]):
+        for row in batch.filter(is_known[place] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
+            copies.setdefault((row["dataset"], row["duplicate_of"]), row["source_key"])
+    if len(known) and not is_known.any() and not refused:
         raise UserError(
             f"{out} has {len(known)} clips, and {manifest.path} lists none of them: it is the manifest of another dataset; "
             "choose another --out, or list the old footage and the new in one manifest to add to the dataset"
         )
-    new = np.frombuffer(is_new, bool)
     return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new)
 
 
-def _among(clips: list[Clip], known: NDArray[np.uint64]) -> NDArray[np.bool_]:
-    """Which of the ``clips`` are ``known``, whose ids are ascending."""
-    ids = _ids([clip.clip_id for clip in clips])
-    return np.asarray(np.searchsorted(known, ids, "left") < np.searchsorted(known, ids, "right"))
+def _sort_clips(
+    manifest: Manifest, limit: int | None, known: NDArray[np.uint64], taken_down: KeptOut
+) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
+    """Which clips of ``manifest`` are ``known``, and which are new. The others were taken down."""
+    is_known = np.zeros(manifest.count(limit), bool)
+    for place, rows in manifest._rows(limit, ["clip_id"]) if len(known) else ():
+        ids = _parse_ids(rows["clip_id"])
+        is_known[place] = known.take(np.searchsorted(known, ids), mode="clip") == ids
+    return is_known, ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
 
 
 def _ids(clip_ids: list[str]) -> NDArray[np.uint64]:

@@ -1,6 +1,5 @@
 """Finds everything that can be known to be wrong before any work is done, and plans the run."""
 
-import math
 import os
 import tempfile
 from collections import Counter
@@ -19,7 +18,7 @@ from faceloom import revisions
 from faceloom.config import differences
 from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
 from faceloom.curation._features.flow import FlowConfig
-from faceloom.curation._lengths import merged, stored_lengths
+from faceloom.curation._lengths import Reading, stored_lengths
 from faceloom.curation._pieces import Pieces, block_sizes, cut, is_large, piece_s
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
@@ -46,11 +45,14 @@ from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_sta
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host._counting import counting
 from faceloom.landmarks.mediapipe_graph import import_mediapipe
 from faceloom.landmarks.smirk_backend import load_smirk
 from faceloom.runtime.workers import fits, refuse_unreserved_gpu
 from faceloom.shards import relations
 from faceloom.shards._format import captions
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
@@ -149,15 +151,15 @@ def _prepare(
     all_statistics: bool = False,
     *,
     earlier: CurationPlan | None = None,
-    most_read: float = math.inf,
+    reading: Reading | None = None,
     inherited: KeptOut | None = None,
 ) -> CurationPlan:
-    """As :func:`prepare`. Lengths that an ``earlier`` plan has found are not read again.
+    """As :func:`prepare`. What an ``earlier`` plan of the same manifest has read is not read again.
 
-    A plan that is only shown may stop after the lengths of ``most_read`` clips. ``inherited`` was taken down from
-    another dataset, and stays out of this one, too.
+    ``inherited`` was taken down from another dataset, and stays out of this one, too.
     """
-    manifest = open_manifest(manifest_path)
+    cut_before = earlier._pieces if earlier else None
+    manifest = cut_before.listed if cut_before else open_manifest(manifest_path)
     _refuse_absent_footage(manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
@@ -173,10 +175,10 @@ def _prepare(
         import_mediapipe()
     missing = to_fetch(weights(config))
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
+    _check_writable(out)
     pieces = None
     if config.video.piece_s:
-        known = merged(stored_lengths(out), *([earlier._pieces.lengths] if earlier and earlier._pieces else []))
-        pieces = cut(manifest, limit, config, known, taken_down, most_read)
+        pieces = cut(manifest, limit, config, stored_lengths(out), taken_down, reading or Reading(), cut_before)
         manifest, limit = pieces.manifest, limit and len(pieces.seconds)
     clips = manifest.count(limit)
     asked_block = config.run.block_clips
@@ -197,7 +199,6 @@ def _prepare(
         licences=_licences(manifest, clips, taken_down),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
     )
-    _check_writable(out)
     if before is not None:
         _refuse_other_run(before, record, out)
     added = additions(manifest, limit, out, None if before is None else before.manifest, taken_down)
@@ -212,7 +213,13 @@ def _prepare(
             summary = _sized(record.manifest, pieces, added, piece_s(config), asked_block, out)
         record = record.model_copy(update={"manifest": summary})
     done = frozenset(committed(out, record.manifest.blocks))
-    for fragment, source in parquet_sources([ledger_path(out, part) for part in sorted(done)]):
+    unchecked = done
+    if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
+        unchecked -= earlier.done
+    if unchecked and complete and before is not None and before.config_fingerprint == record.config_fingerprint:
+        unchecked -= Catalogue(out).stored_parts(LEDGER)  # these had the checksums that the record lists
+    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked)])
+    for fragment, source in counting(sources, len(unchecked), "block"):
         _refuse_foreign_fragment(fragment, source, record)
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME

@@ -4,14 +4,13 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
+from numpy.typing import NDArray
 
-from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.curation.manifest.clips import _IDENTITY, Clip, Manifest, _make_ids
 from faceloom.shards._format.receipts import KeptOut
-
-_READ_CLIPS = 4096
 
 
 def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> list[str]:
@@ -20,19 +19,20 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     That is the first box of a span, as later ones were dropped as repeats. If a span with several boxes gave no sample, all
     are new. ``fragments`` have ``clip_id`` and ``outcome``; they are read only if the manifest has a box.
     """
-    with pq.ParquetFile(manifest.file) as file:
-        if all(batch["box"].null_count == len(batch) for batch in file.iter_batches(columns=["box"])):
-            return []
-    kept: dict[str, bool] = {}
-    for fragment in fragments:
-        kept.update(
-            zip(fragment["clip_id"].to_pylist(), pc.equal(fragment["outcome"], "kept").to_pylist(), strict=True)
-        )
+    if all(rows["box"].null_count == len(rows) for _, rows in manifest._rows(None, ["box"])):
+        return []
+    if not (tables := list(fragments)):
+        return []
+    listed = pa.concat_tables(
+        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY if name != "box")})
+        for _, rows in manifest._rows(None, ["clip_id", *_IDENTITY])
+    )
+    ledger = pa.concat_tables(tables, promote_options="default")
+    ledger = ledger.filter(pc.is_in(ledger["clip_id"], listed["span"]))
+    kept = dict(zip(ledger["clip_id"].to_pylist(), pc.equal(ledger["outcome"], "kept").to_pylist(), strict=True))
     of_span: defaultdict[str, list[str]] = defaultdict(list)
-    for clips in manifest.blocks(_READ_CLIPS):
-        for clip in clips:
-            if (span := replace(clip, box=None).clip_id) in kept:
-                of_span[span].append(clip.clip_id)
+    for row in listed.filter(pc.is_in(listed["span"], ledger["clip_id"])).to_pylist():
+        of_span[row["span"]].append(row["clip_id"])
     return [ids[0] for span, ids in of_span.items() if span not in ids and (kept[span] or len(ids) == 1)]
 
 
@@ -42,3 +42,11 @@ def stays_out(clip: Clip, taken_down: KeptOut) -> bool:
         return False
     whole = None if clip.box is None else replace(clip, box=None).clip_id
     return taken_down.has({"clip_id": clip.clip_id, "of_clip": whole, **vars(clip)})
+
+
+def find_taken_down(manifest: Manifest, asked: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
+    """Which of the clips of ``manifest`` that are ``asked`` for stay out."""
+    found = np.zeros(len(asked), bool)
+    if taken_down:
+        found[asked] = [stays_out(clip, taken_down) for clip in manifest._chosen(asked)]
+    return found

@@ -2,7 +2,7 @@
 
 import hashlib
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
+from numpy.typing import NDArray
 
 from faceloom.curation.manifest.edited import as_meant
 from faceloom.errors import UserError
@@ -87,11 +88,31 @@ class Clip:
     @property
     def clip_id(self) -> str:
         """16 hex digits: a hash of dataset, source key, span and box. It stays when data moves or is ingested again."""
-        # float(), because the manifest returns the span as a float: 2 and numpy's 2.0 must give the id of 2.0.
-        t1_s = None if self.t1_s is None else float(self.t1_s)
-        identity = f"{self.dataset}\0{self.source_key}\0{float(self.t0_s)!r}\0{t1_s!r}"
-        identity += "" if self.box is None else f"\0{self.box!r}"
-        return hashlib.blake2b(identity.encode(), digest_size=8).hexdigest()
+        return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box)
+
+
+_IDENTITY = ("dataset", "source_key", "t0_s", "t1_s", "box")
+
+
+def _make_id(dataset: str, source_key: str, t0_s: float, t1_s: float | None, box: Sequence[float] | None = None) -> str:
+    # float(), because the manifest returns the span as a float: 2 and numpy's 2.0 must give the id of 2.0.
+    identity = f"{dataset}\0{source_key}\0{float(t0_s)!r}\0{None if t1_s is None else float(t1_s)!r}"
+    identity += "" if box is None else f"\0{tuple(box)!r}"
+    return hashlib.blake2b(identity.encode(), digest_size=8).hexdigest()
+
+
+def _make_ids(columns: Iterable[pa.Array]) -> pa.Array:
+    """The ids of clips with these columns of :data:`_IDENTITY`, with or without the box."""
+    return pa.array(list(map(_make_id, *(column.to_pylist() for column in columns))), pa.string())
+
+
+def _with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
+    ids = _make_ids(columns[name] for name in _IDENTITY)
+    return pa.RecordBatch.from_arrays([ids, *(columns[name] for name in _CLIP_COLUMNS)], schema=SCHEMA)
+
+
+def _parse_ids(ids: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
+    return np.asarray(pc.binary_replace_slice(ids, 0, 0, "0x").cast(pa.uint64()))
 
 
 def label_text(**labels: object) -> str | None:
@@ -155,10 +176,25 @@ class Manifest:
         """How many clips there are among the first ``limit``; None for all."""
         return self.clips if limit is None else min(limit, self.clips)
 
-    def _has_urls(self) -> bool:
+    def _rows(
+        self, limit: int | None = None, columns: Sequence[str] = SCHEMA.names
+    ) -> Iterator[tuple[slice, pa.RecordBatch]]:
+        """The first ``limit`` rows in batches, each with its place among them."""
+        at, stop = 0, self.count(limit)
         with pq.ParquetFile(self.file) as file:
-            paths = (batch["path"] for batch in file.iter_batches(columns=["path"]))
-            return any(pc.any(pc.match_substring(each, "://")).as_py() for each in paths)
+            for batch in file.iter_batches(_CHECKED_ROWS, columns=list(columns), use_threads=False):
+                if at >= stop:
+                    break
+                yield slice(at, min(stop, at + len(batch))), batch.slice(0, stop - at)
+                at += len(batch)
+
+    def _chosen(self, wanted: NDArray[np.bool_]) -> Iterator[Clip]:
+        """The clips that are ``wanted``, of as many as that has flags. The others cost no Python object."""
+        for place, batch in self._rows(len(wanted), _CLIP_COLUMNS) if wanted.any() else ():
+            yield from (Clip(**row) for row in batch.filter(wanted[place]).to_pylist())
+
+    def _has_urls(self) -> bool:
+        return any(pc.any(pc.match_substring(rows["path"], "://")).as_py() for _, rows in self._rows(None, ["path"]))
 
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
         """The first ``limit`` clips (by default all) in order, ``size`` at a time."""
@@ -230,16 +266,16 @@ def _check_rows(path: Path, rows: int) -> bool:
     ids = np.empty(rows, np.uint64)
     at, as_written = 0, True
     for stored, meant in _batches(path):
-        for clip_id, source, audio, key in zip(
-            *(meant[name].to_pylist() for name in ("clip_id", "path", "audio_path", "source_key")), strict=True
-        ):
+        marked = (pc.match_substring_regex(meant[name], "[@=]") for name in ("path", "audio_path"))
+        suspects = meant.select(["path", "audio_path", "source_key"]).filter(pc.or_kleene(*marked))
+        for source, audio, key in zip(*(column.to_pylist() for column in suspects.columns), strict=True):
             if holds_secret(source) or (audio and holds_secret(audio)):
                 raise UserError(
                     f"{path}: the path of {key} holds a password or a signature, which would end up in the ledger; "
                     "remove it, and give credentials in the environment"
                 )
-            ids[at] = int(clip_id, 16)
-            at += 1
+        ids[at : at + len(meant)] = _parse_ids(meant["clip_id"])
+        at += len(meant)
         as_written = as_written and all(
             field.name in stored.schema.names and stored[field.name].equals(meant[field.name]) for field in SCHEMA
         )
@@ -267,14 +303,7 @@ def _batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.RecordBatch]]:
         for stored in file.iter_batches(_CHECKED_ROWS):
             place = partial(_place, path, at)
             columns = {field.name: as_meant(stored, field, place) for field in SCHEMA if field.name != "clip_id"}
-            parts = (columns[name].to_pylist() for name in ("dataset", "source_key", "path", "t0_s", "t1_s"))
-            boxes = columns["box"].to_pylist()
-            ids = [
-                Clip(dataset, key, file, t0_s, t1_s, box=box).clip_id
-                for dataset, key, file, t0_s, t1_s, box in zip(*parts, boxes, strict=True)
-            ]
-            arrays = [pa.array(ids) if name == "clip_id" else columns[name] for name in SCHEMA.names]
-            yield stored, pa.RecordBatch.from_arrays(arrays, schema=SCHEMA)
+            yield stored, _with_ids(columns)
             at += len(stored)
 
 
@@ -284,10 +313,7 @@ def _place(path: Path, before: int, row: int) -> str:
 
 def _refuse_repeats(table: pa.Table, label: str) -> None:
     # Repeats are rare. Sorting numbers finds out with a tenth of the memory that grouping a million strings takes.
-    ids = [
-        np.fromiter((int(clip_id, 16) for clip_id in chunk.to_pylist()), np.uint64) for chunk in table["clip_id"].chunks
-    ]
-    ordered = np.sort(np.concatenate(ids))
+    ordered = np.sort(_parse_ids(table["clip_id"]))
     if not (ordered[1:] == ordered[:-1]).any():
         return
     counts = table.group_by("clip_id").aggregate([("source_key", "min"), ("clip_id", "count")])

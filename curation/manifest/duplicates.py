@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from stat import S_ISREG
 
-from faceloom.storage.location import is_remote, location
+from faceloom.host._counting import counting
+from faceloom.storage.location import _is_url, location
 
 _HEAD_BYTES = 1 << 16
 
@@ -29,11 +30,10 @@ def file_size(path: str) -> int:
 
     Remote files count as 0: to compare them, all remote files of equal size would have to be downloaded.
     """
-    where = location(path)
-    if is_remote(where):
+    if _is_url(path):
         return 0
     try:
-        status = where.stat()
+        status = location(path).stat()
     except OSError:
         return 0
     return status.st_size if S_ISREG(status.st_mode) else 0
@@ -49,7 +49,7 @@ def duplicates(candidates: Iterable[Candidate]) -> dict[int, str]:
     for candidate in candidates:
         by_size[candidate.size].append(candidate)
     found: dict[int, str] = {}
-    for equal_size in by_size.values():
+    for equal_size in counting(by_size.values(), len(by_size), "comparison"):
         for equal_head in _groups(equal_size, _head):
             for equal in _groups(equal_head, _sha256):
                 first: dict[object, str] = {}

@@ -22,6 +22,7 @@ from faceloom.curation.manifest.adapters.table import Dataset
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
 from faceloom.curation.manifest.duplicates import Candidate, duplicates, file_size
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
@@ -102,7 +103,7 @@ def ingest(
     with TemporaryDirectory(prefix="faceloom-ingest-") as scratch:
         spool = _Spool(Path(scratch) / "clips.arrow")
         with (Path(scratch) / "exclusions.csv").open("w+", encoding="utf-8", newline="") as named:
-            clips = _clips(entries, tally, named)
+            clips = counting(_clips(entries, tally, named), None, "clip")
             if name is not None or licence is not None:
                 clips = (_renamed(clip, name, licence) for clip in clips)
             spool.write(record_batches(clips))

@@ -46,7 +46,7 @@ def estimate(setup: Setup, clips: int) -> "Budget":
         fetch_large_models(setup.config)
         setup.prompts.check(downloads=False)
         setup.wanted.refuse_without_photos(setup.config)
-        plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest))
+        plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
         earlier = setup.earlier.index() if setup.earlier else None
         with progress_display(setup.console, "deciding a sample") as report:

@@ -18,6 +18,7 @@ from faceloom.building._prompts.run import Prompts
 from faceloom.building._request import Request
 from faceloom.building._reuse import EarlierBuild
 from faceloom.building._transcripts import LateTranscripts
+from faceloom.curation._lengths import Reading
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.model_files import weights
@@ -34,6 +35,7 @@ from faceloom.curation.preflight import (
 from faceloom.errors import UserError
 from faceloom.runtime import _foreseen
 from faceloom.runtime._keepers import keeping_sources
+from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.cluster import connect
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.storage.overwriting import refuse_foreign
@@ -99,10 +101,17 @@ class Setup:
                 ) from None
 
     def prepare_plan(
-        self, config: CurationConfig, manifest: Path, earlier: CurationPlan | None = None, most_read: float = math.inf
+        self,
+        config: CurationConfig,
+        manifest: Path,
+        earlier: CurationPlan | None = None,
+        most_read: float = math.inf,
+        *,
+        stores: bool = True,
     ) -> CurationPlan:
-        """Plan the curation of ``manifest``. Reads the lengths of ``most_read`` files at most."""
+        """Plan the curation of ``manifest``. Reads the lengths of ``most_read`` files at most, and ``stores`` them."""
         request = self.request
+        reading = Reading(most_read, request.dataset if stores else None, self._join_running_cluster)
         inherited = self.earlier.taken_down() if self.earlier else None  # a plan or a sample gets no receipts
         with self.console.status("reading the lengths of the clips"):
             plan = _prepare(
@@ -111,10 +120,14 @@ class Setup:
                 request.dataset,
                 request.limit,
                 earlier=earlier,
-                most_read=most_read,
+                reading=reading,
                 inherited=inherited,
             )
         return replace(plan, manifest=replace(plan.manifest, path=request.footage))
+
+    def _join_running_cluster(self) -> float:
+        resources = _foreseen.resources(self.request.address)
+        return resources.get("CPU", 0.0) if is_connected() else 0.0
 
     def count_resources(self, other: Hardware | None) -> dict[str, float]:
         """Ray's totals for the cluster, or for ``other`` hardware whose nodes are alike."""
@@ -132,7 +145,7 @@ class Setup:
         resources = self.count_resources(other)
         hardware, begun = other or Hardware.of_cluster(self.request.address), self._begun is not None
         config = self.wanted.fitted(self.request.recipe.settings(hardware, self._begun))
-        plan = self.prepare_plan(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES)
+        plan = self.prepare_plan(config, manifest, earlier, math.inf if earlier else _PLANNED_FILES, stores=False)
         sizes = pool_sizes(config.run, resources, config)
         self.say(choice_lines(plan.config, hardware, sizes, begun=begun))
         notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import cache
+from functools import cache, partial
 from logging import getLogger
 from pathlib import Path
 from typing import Any, TypeVar
@@ -30,6 +30,7 @@ T = TypeVar("T")
 
 _FIRST_WAIT_S = 1.0
 _LONGEST_WAIT_S = 60.0
+_PAGE_KEYS = 1000
 
 
 class StorageConfig(Section):
@@ -143,6 +144,22 @@ def listing(folder: Path) -> list[dict[str, Any]]:
     """What fsspec says of each entry in a remote folder: ``name``, ``size`` and ``type`` at least."""
     system, key = _split(folder)
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
+
+
+def _walk(folder: Path) -> Iterator[str]:
+    """The keys of all files below a remote folder. S3 gives them page by page, so they can be counted and need no memory."""
+    system, key = _split(folder)
+    if "s3" not in system.protocol:
+        yield from system.find(key)
+        return
+    bucket, _, prefix = f"{key.rstrip('/')}/".partition("/")
+    ask = partial(system.call_s3, "list_objects_v2", Bucket=bucket, Prefix=prefix, MaxKeys=_PAGE_KEYS, **system.req_kw)
+    while True:
+        page = current().run(f"listing {folder}", ask)
+        yield from (f"{bucket}/{each['Key']}" for each in page.get("Contents", ()))
+        if not page.get("IsTruncated"):
+            return
+        ask = partial(ask, ContinuationToken=page["NextContinuationToken"])
 
 
 @cache

@@ -3,21 +3,25 @@
 import math
 from dataclasses import replace
 from fractions import Fraction
-from itertools import pairwise
+from itertools import pairwise, product
 
 import numpy as np
 import pytest
 
-from faceloom.curation import _lengths, _pieces, workers
+from faceloom.curation import _lengths, _pieces, preflight, workers
 from faceloom.curation._analyse.sampling import sample
-from faceloom.curation._pieces import piece_s, pieces_of
+from faceloom.curation._lengths import Reading
+from faceloom.curation._pieces import piece_s
 from faceloom.curation._pipeline import fetch
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import _expected_samples, _prepare, large_block
+from faceloom.host._counting import showing_counts
 from faceloom.runtime.progress import Progress, describe, read_state
+from faceloom.shards._format import catalogue
+from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._removing import takedown
 from faceloom.shards._removing.takedown import Request, reserved
 from faceloom.shards.verify import verify
@@ -55,6 +59,20 @@ def footage(tmp_path, monkeypatch):
     made = Footage(tmp_path)
     monkeypatch.setattr(_lengths.LengthReader, "_of_files", lambda _, paths: [*map(made.length_s, paths)])
     return made
+
+
+def pieces_of(clip: Clip, seconds: float, step_s: float) -> list[tuple[Clip, float]]:
+    """The reference: how released versions cut one clip."""
+    if not 1.5 * step_s <= seconds <= 12 * 3600:
+        return [(clip, seconds if seconds < 1.5 * step_s else 0.0)]
+    if clip.person_id is not None and clip.may_show is None and clip.box is None and not clip.single_shot:
+        clip = replace(clip, person_id=None, may_show=clip.person_id)  # the whole of a piece may show the host
+    count = int(seconds / step_s + 0.5)
+    starts = [clip.t0_s, *(round(clip.t0_s + number * step_s, 6) for number in range(1, count))]
+    spans = zip(
+        starts, [*starts[1:], clip.t1_s], [*[step_s] * (count - 1), seconds - (count - 1) * step_s], strict=True
+    )
+    return [(replace(clip, t0_s=t0_s, t1_s=t1_s), lasts_s) for t0_s, t1_s, lasts_s in spans]
 
 
 def to_do(plan):
@@ -191,7 +209,7 @@ def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(foot
 
 
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
-    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], most_read=2)
+    plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=Reading(most=2))
     assert (len(footage.read), plan._pieces.unread) == (2, 3)
 
 
@@ -241,3 +259,51 @@ def test_a_large_run_keeps_the_blocks_that_it_began_with_even_without_its_record
     assert footage.plan(clips).record.manifest == begun.record.manifest
     (footage.out / "dataset.json").unlink()
     assert footage.plan(clips).record.manifest == begun.record.manifest
+
+
+def test_the_pieces_of_a_plan_are_those_of_released_versions(footage):
+    kinds = [{}, {"may_show": "bob"}, {"box": (0, 0, 0.5, 1)}, {"single_shot": True}, {"single_shot": False}]
+    cases = product([5, 91.874, 91.875, 153.125, 1000.3, 43300], [0.0, 1 / 3], [None, 200.0], [None, "ann"], kinds)
+    clips, expected = [], []
+    for number, (seconds, t0_s, t1_s, person, more) in enumerate(cases):
+        clips.append(footage.clip(f"{seconds}_{number}", t0_s=t0_s, t1_s=t1_s, person_id=person, **more))
+        expected += pieces_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
+    plan = footage.plan(clips)
+    assert list(zip(to_do(plan), plan._pieces.seconds, strict=True)) == expected
+    stored = [each for _, rows in plan.manifest._rows() for each in rows["clip_id"].to_pylist()]
+    assert stored == [piece.clip_id for piece, _ in expected]
+
+
+@pytest.mark.parametrize("stores", [True, False])
+def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, stores):
+    monkeypatch.setattr(_lengths, "_BATCH_CLIPS", 2)
+    monkeypatch.setattr(_lengths, "_STORED_EVERY_S", 0)
+    names = ["broken", "100", "200", "300", "400", "500"]
+    clips = [*map(footage.clip, names)]
+    undisturbed = footage.plan(clips)._pieces.lengths.tobytes()
+
+    def interrupt(*count):
+        if count == (5, 6, "length"):
+            raise InterruptedError
+
+    with showing_counts(interrupt), pytest.raises(InterruptedError):
+        footage.plan(clips, reading=Reading(store_in=footage.out if stores else None))
+    assert [path.name for path in footage.out.iterdir()] == ["lengths.npy"] * stores
+    footage.read.clear()
+    assert footage.plan(clips)._pieces.lengths.tobytes() == undisturbed
+    assert footage.read == (["broken", "400", "500"] if stores else names)
+
+
+def test_a_later_plan_opens_no_catalogued_block_and_makes_no_known_clip(footage, monkeypatch):
+    clips = [footage.clip("400"), footage.clip("30"), footage.clip("200")]
+    whole(footage.plan(clips[:2]))
+    _lengths.store_lengths(footage.out, footage.plan(clips[:2])._pieces.lengths)
+    monkeypatch.setattr(catalogue, "LEAST_BLOCKS", 1)
+    catalogue.Catalogue(footage.out).update([LEDGER])
+    for fragment in (footage.out / "ledger").iterdir():
+        fragment.write_bytes(b"not to be read")
+    made = set()
+    monkeypatch.setattr(preflight, "_refuse_absent_footage", lambda _: None)
+    monkeypatch.setattr(Clip, "__post_init__", lambda clip: made.add(clip.source_key))
+    assert len(to_do(footage.plan(clips, earlier=footage.plan(clips)))) == 3
+    assert made == {"200"}

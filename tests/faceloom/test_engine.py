@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import numpy as np
 import pytest
 import ray
 from ray.cluster_utils import Cluster
 
+from faceloom.curation import _lengths
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline import fetch
 from faceloom.curation.manifest.clips import Clip
@@ -20,6 +22,7 @@ from faceloom.runtime.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
 from faceloom.storage import _kept_copies
 from faceloom.storage.transfers import StorageConfig
+from tests import videos
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
 
@@ -428,3 +431,14 @@ def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, mo
         assert find_kept() == {fetch.remote_source(clip): ray.get_runtime_context().get_node_id()}
     assert fetched.call_count == 1
     assert not list(tmp_path.rglob("*.mp4"))
+
+
+def test_many_lengths_are_read_on_the_cluster_and_only_failures_by_the_driver(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(_lengths, "_CLUSTER_CLIPS", 3)
+    videos.write(tmp_path / "a.mp4", [videos.numbered(number) for number in range(20)], rate=10)
+    clips = [Clip("test", "a", "a.mp4"), Clip("test", "b", "only the driver has it"), Clip("test", "a", "a.mp4", 0.5)]
+    reader = _lengths.LengthReader(StorageConfig(), 90, 300)
+    monkeypatch.setattr(reader, "lengths", lambda failed: [7.0] * len(failed))
+    table = _lengths.read_lengths(iter(clips), np.arange(3), reader, _lengths.Reading(join=lambda: 64))
+    assert table.tolist() == [(0, 2.0), (1, 7.0), (2, 1.5)]

@@ -10,7 +10,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar, cast
 
 from faceloom.curation.manifest._lists.notation import TIMECODE
-from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, read_tree
+from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import KEY
 from faceloom.inputs.cell_values import file_path
@@ -93,20 +93,35 @@ class Videos:
             assert path is not None
             if not youtube:
                 return path if is_remote(path) or os.path.exists(path) else None  # noqa: PTH110 - raises nothing
-            if (youtube not in self._named and path.is_file()) if is_remote(path) else os.path.isfile(path):  # noqa: PTH113
+            if self._is_remote_file(youtube, path) if is_remote(path) else os.path.isfile(path):  # noqa: PTH113
                 return path
         found = self._named.get(youtube or "", [])
         if len(found) > 1:
             raise row.bad(self._heading, "is the YouTube id of several videos; keep one below the folder of the list")
         return found[0] if found else None
 
+    def _is_remote_file(self, youtube: str, path: Path) -> bool:
+        """Whether a file has this id as its whole name. A list may name a million videos that are gone, so avoid asking."""
+        if self._tree is None or not self._tree.videos:
+            return path.is_file()
+        return youtube not in self._named and youtube in self._bare_ids
+
+    @cached_property
+    def _tree(self) -> Tree | None:
+        try:
+            return read_tree(self._folder, annotation=lambda name: _youtube_id(name) == name)
+        except UserError:  # a web server need not list its files
+            return None
+
+    @cached_property
+    def _bare_ids(self) -> frozenset[str]:
+        return frozenset(self._tree.annotations if self._tree else ())
+
     @cached_property
     def _named(self) -> dict[str, list[Path]]:
         """The videos by name and by YouTube id. Sections of a video are under its id with a slash."""
         named = defaultdict(list)
-        try:
-            tree = read_tree(self._folder)
-        except UserError:  # a web server need not list its files
+        if (tree := self._tree) is None:
             return {}
         for key in tree.videos:
             stem = PurePosixPath(key).stem

@@ -12,7 +12,9 @@ from typing import Any
 from faceloom.curation.manifest._audio_files import is_audio
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import _walk
 
 # fmt: off
 VIDEO_SUFFIXES = frozenset({
@@ -66,7 +68,9 @@ def absolute(path: Path) -> Path:
 def folder_of(root: Path) -> Path:
     """``root`` as an absolute path. Raises :class:`UserError` if it is not a folder."""
     root = absolute(root)
-    if not root.is_dir():
+    # To answer is_dir, s3fs would list the whole folder.
+    is_prefix = str(root).startswith(("s3://", "s3a://")) and root.exists() and not root.is_file()
+    if not (is_prefix or root.is_dir()):
         state = "is not a folder" if root.exists() else "does not exist"
         raise UserError(f"{root} {state}; give --root the folder that holds the videos")
     return root
@@ -89,7 +93,7 @@ def read_tree(
     audio: list[str] = []
     ignored: Counter[str] = Counter()
     left_out: list[LeftOut] = []
-    for path in _remote_files(root, skip, left_out) if is_remote(root) else _files(root, skip, left_out):
+    for path in counting((_remote_files if is_remote(root) else _files)(root, skip, left_out), None, "file"):
         name = path.rpartition("/")[2]
         if is_audio(name) and not is_companion(name) and _is_utf8(path):
             audio.append(path)
@@ -164,7 +168,7 @@ def _remote_files(root: Path, skip: Callable[[str], bool], left_out: list[LeftOu
     remote: Any = root
     above = remote.path.rstrip("/") + "/"
     of_system: set[str] = set()
-    for key in remote.fs.find(remote.path):
+    for key in _walk(root):
         path = key.removeprefix(above)
         folders = path.split("/")[:-1]
         depth = next((depth for depth, folder in enumerate(folders, 1) if _is_system_folder(folder)), None)

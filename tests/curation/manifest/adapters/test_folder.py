@@ -12,6 +12,8 @@ from faceloom.curation.footage import containers
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
+from faceloom.host._counting import showing_counts
+from faceloom.storage import transfers
 from faceloom.storage.location import location
 from tests.curation.manifest.adapters.trees import Listed, listed
 from tests.s3 import BUCKET, Endpoint
@@ -235,6 +237,18 @@ def test_what_lies_behind_a_url_is_listed_as_a_folder_is(s3: Endpoint):
     assert set(listing.left_out) == {"._a.mp4", "b/@eaDir/"}
     assert any("not compared" in notice for notice in listing.notices)
     assert {clip.dataset for clip in list_folder(location("s3://footage")).clips} == {"footage"}
+
+
+def test_a_url_is_listed_once_and_counted_page_by_page(s3: Endpoint, monkeypatch):
+    monkeypatch.setattr(transfers, "_PAGE_KEYS", 2)
+    monkeypatch.delattr("s3fs.S3FileSystem._lsdir")
+    names, client, requests = [f"{number} +%41.mp4" for number in range(5)], s3.client(), []
+    for name in names:
+        client.put_object(Bucket=BUCKET, Key=f"talks/{name}", Body=b"")
+    with showing_counts(lambda *_: requests.append(s3.count(""))):
+        assert [clip.source_key for clip in list_folder(location("s3://footage/talks")).clips] == names
+    assert [count - requests[0] for count in requests[:5]] == [0, 0, 1, 1, 2]
+    assert s3.count("") == requests[4]
 
 
 def test_a_url_below_which_there_is_nothing_is_refused(s3: Endpoint):
