@@ -15,7 +15,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 import scipy
 
 from faceloom.errors import UserError
@@ -23,12 +22,13 @@ from faceloom.shards._format import relations as _file
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import expect_files
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.signatures import gathered
-from faceloom.shards._format.storage import parquet_sources, write_table
+from faceloom.shards._format.storage import write_table
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._matching.copies import Link, find_links
 from faceloom.shards._matching.people import find_people
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
 RELATIONS_NAME, SCHEMA, COLUMNS = _file.RELATIONS_NAME, _file.SCHEMA, _file.COLUMNS
@@ -168,14 +168,9 @@ def kept_clips(root: AnyPath) -> pa.Table:
 
     root = location(root)
     tables = []
-    for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
-        try:
-            with pq.ParquetFile(source) as file:
-                present = [name for name in _ASKED if name in file.schema_arrow.names]
-                table = file.read(columns=present)
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
-        for name in _ASKED.keys() - set(present):
+    for _, fragment in fragments(root, list(_ASKED)):
+        table = fragment
+        for name in _ASKED.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _ASKED[name]))
         tables.append(table.select(list(_ASKED)).cast(pa.schema(_ASKED.items())))
     ledger = pa.concat_tables(tables) if tables else pa.schema(_ASKED.items()).empty_table()

@@ -20,7 +20,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._format.id_index import IdIndex
-from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
+from faceloom.shards._format.storage import make_folder, parquet_source, parquet_sources, write_atomic
 from faceloom.shards.dataset import part_name
 
 SIGNATURE_FOLDER = "signatures"
@@ -85,13 +85,26 @@ def read_signatures(root: Path, columns: Sequence[str] = tuple(SCHEMA.names)) ->
     Raises :class:`UserError` that names a file which cannot be read.
     """
     for path, source in parquet_sources(sorted((root / SIGNATURE_FOLDER).glob("part-*.parquet"))):
-        try:
-            with pq.ParquetFile(source) as file:
-                yield file.read(columns=list(columns))
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(
-                f"{path} cannot be read ({error}); delete it to continue without the copies of its clips"
-            ) from None
+        with _explained(path), pq.ParquetFile(source) as file:
+            yield file.read(columns=list(columns))
+
+
+def read_part(root: Path, part: int) -> pa.Table:
+    """The usable signatures of one part, without ``person``. Raises like :func:`read_signatures`."""
+    path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
+    with _explained(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
+        table = file.read(["clip_id", "faces", "motion"], use_threads=False)
+    return table.filter(_even(table))
+
+
+@contextmanager
+def _explained(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(
+            f"{path} cannot be read ({error}); delete it to continue without the copies of its clips"
+        ) from None
 
 
 def copy_signatures(source: Path, out: Path, clip_ids: pa.Array) -> None:

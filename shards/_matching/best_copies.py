@@ -1,30 +1,30 @@
-"""Decides, sample by sample, what a better copy makes needless.
+"""Brings ``copies.parquet`` up to date.
 
-Windows of two copies need not begin at the same moment, so it is their time that is compared. A sample is left out if better
-sources have all of it, and have rejected less than half.
+Tracks that copies and seams connect are a family. Each family is decided by itself, and again only if it gets a new track.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import scipy
 
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.codes import codes
 from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.signatures import LOOKS_PER_S, Signatures, gathered
+from faceloom.shards._format.signatures import LOOKS_PER_S
 from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
-from faceloom.shards._matching.copies import Alignment, find_alignments, holds_in
-from faceloom.shards._matching.ranking import best_first
-from faceloom.shards._matching.tracks import Track, read_tracks
+from faceloom.shards._matching.choice import decide_samples
+from faceloom.shards._matching.copies import Alignment
+from faceloom.shards._matching.search import Ints, Search, number_sources
+from faceloom.shards._matching.tracks import join_signatures, parse_tracks
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.relations import codes_of, kept_clips
 
-_UNSURE = 2
-"""So many looks of a sample may seem to be missing in a better copy, because times and offsets are rounded to looks."""
+_IN_TASK, _TASKS = 2048, 64
+"""About so many tracks are decided in a task, and the signatures for so many tasks are in memory at once."""
 
 
 def choose_best_copies(root: Path, command: str) -> pa.Table:
@@ -44,126 +44,68 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         return copies
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
-        copies = pa.Table.from_pylist(list(_rows(root, record.manifest.blocks)), SCHEMA).sort_by("clip_id")
+        copies = _update(Search(root, record), copies)
         write_copies(root, copies, record.checksum)
     return copies
 
 
-def _rows(root: Path, parts: int) -> Iterator[dict[str, object]]:
-    clips = kept_clips(root)
-    if len(clips["source"].unique()) < 2:
-        return
-    with gathered([root], [clips["clip_id"].combine_chunks()]) as (signatures, order):
-        clips = clips.take(pa.array(order))
-        sources = codes_of(clips["source"])
-        if not (alignments := find_alignments(signatures, sources)):
-            return
-        # All tracks of these sources, because a sample may reach into the next piece of a better one.
-        numbers = np.flatnonzero(np.isin(sources, sources[np.array(alignments)[:, :2]]))
-        number_of = dict(zip(clips["clip_id"].take(numbers).to_pylist(), numbers.tolist(), strict=True))
-        lengths = np.diff(signatures.starts)
-        found = read_tracks(root, parts, {track: int(lengths[number]) for track, number in number_of.items()})
-        tracks = {number_of[track.track_id]: track for track in found}
-        others = _others(signatures, alignments, tracks)
-        choice = _Choice(signatures, tracks)
-        # A takedown follows these, so they rest only on what the search has found, not on a moment at a seam.
-        footage = {each.track_id: at for at, same in enumerate(_groups(others, alignments, tracks)) for each in same}
-        for group in _groups(others, chain.from_iterable(others.values()), tracks):
-            for track in best_first(group):
-                number = number_of[track.track_id]
-                for sample, better in choice.decide(number, others[number]).items():
-                    yield {
-                        "clip_id": sample,
-                        "part": track.part,
-                        "track": track.track_id,
-                        "source_key": track.source[1],
-                        "footage": footage[track.track_id],
-                        "better_source": choice.source_keys[better[0]] if better else None,
-                        "better_samples": better or None,
-                    }
+def _update(search: Search, before: pa.Table) -> pa.Table:
+    found = search.find()
+    if not len(found.alignments):
+        return SCHEMA.empty_table()
+    known = found.known if found.base and found.base == base_of(before) else 0
+    family = _find_families(search.tracks, found.alignments)
+    changed = np.flatnonzero(np.isin(family, family[known:]) & (np.bincount(family)[family] > 1))
+    tables = [SCHEMA.empty_table(), *_decide(search, found.alignments, family, changed)]
+    if known:
+        tables.append(before.filter(pc.invert(pc.is_in(before["track"], pa.concat_tables(tables)["track"]))))
+    return _join(tables)
 
 
-def _others(
-    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track]
-) -> dict[int, list[Alignment]]:
-    """For each track that has copies, their alignments, with itself as ``a``.
-
-    An alignment goes on where a long source was cut into pieces. The search does not find what is shorter than 2 s there.
-    """
-    pairs = {(each.a, each.b): each for found in alignments for each in (found, found.turned())}
-    seams = _seams(tracks)
-    for a, b, mirrored, offset in list(pairs.values()):
-        for piece, later in seams[b]:
-            further = Alignment(a, piece, mirrored, offset - later)
-            if (a, piece) not in pairs and holds_in(signatures, further, range(tracks[a].looks)):
-                pairs[a, piece], pairs[piece, a] = further, further.turned()
-    others = defaultdict(list)
-    for each in sorted(pairs.values(), key=lambda each: tracks[each.b].track_id):
-        others[each.a].append(each)
-    return others
+def _find_families(tracks: pa.Table, alignments: Ints) -> Ints:
+    """A number for each of ``tracks``. A sample may reach into the next piece of a better source, so that belongs to it."""
+    start_s, clips = tracks["start_s"].to_numpy(), codes(tracks["clip_id"])
+    timed = np.flatnonzero(~np.isnan(start_s))
+    starts = (number_sources(tracks)[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
+    ends, order = starts + tracks["looks"].to_numpy()[timed], np.argsort(starts)
+    first, stop = starts[order].searchsorted([ends - 1, ends + 2])
+    edges, aligned = [alignments[:, :2]], np.isin(np.arange(len(tracks)), alignments[:, :2])
+    for step in range((stop - first).max(initial=0)):
+        more = first + step < stop
+        a, b = timed[more], timed[order[first[more] + step]]
+        edges.append(np.column_stack([a, b])[(clips[a] != clips[b]) & (aligned[a] | aligned[b])])
+    a, b = np.concatenate(edges).T
+    graph = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (len(tracks),) * 2)
+    return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _seams(tracks: Mapping[int, Track]) -> dict[int, list[tuple[int, int]]]:
-    """For each track, those of other clips of its source that adjoin it, and how many looks later they begin."""
-    starts = {number: round(each.start_s * LOOKS_PER_S) for number, each in tracks.items() if each.start_s is not None}
-    beginning, seams = defaultdict(list), defaultdict(list)
-    for number, start in starts.items():
-        beginning[tracks[number].source, start].append(number)
-    for number, start in starts.items():
-        track = tracks[number]
-        for later in (track.looks - 1, track.looks, track.looks + 1):
-            for following in beginning[track.source, start + later]:
-                if tracks[following].clip_id != track.clip_id:
-                    seams[number].append((following, later))
-                    seams[following].append((number, -later))
-    return seams
+def _decide(search: Search, alignments: Ints, family: Ints, changed: Ints) -> Iterator[pa.Table]:
+    """The rows for the tracks ``changed``, which are whole families."""
+    task = np.full(len(family), -1)
+    task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // _IN_TASK
+    tasks, of_alignments = np.unique(task[changed]), task[alignments[:, 0]]
+    for start in range(0, len(tasks), _TASKS):
+        some = tasks[start : start + _TASKS]
+        numbers = np.flatnonzero(np.isin(task, some))
+        tracks = search.fetch(numbers).append_column("number", [numbers])
+        jobs = [(tracks.filter(task[numbers] == each), alignments[of_alignments == each]) for each in some]
+        del tracks
+        yield from map_tasks(_decide_task, jobs, "group")
 
 
-def _groups(
-    numbers: Collection[int], alignments: Iterable[Alignment], tracks: Mapping[int, Track]
-) -> list[list[Track]]:
-    """The tracks ``numbers``, as ``alignments`` connect them, in the order of their ids."""
-    a, b = np.array([each[:2] for each in alignments]).T
-    edges = scipy.sparse.coo_array((np.ones(len(a), bool), (a, b)), (max(numbers) + 1,) * 2)
-    labels = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
-    groups = defaultdict(list)
-    for number in sorted(numbers, key=lambda number: tracks[number].track_id):
-        groups[labels[number]].append(tracks[number])
-    return list(groups.values())
+def _decide_task(job: tuple[pa.Table, Ints]) -> pa.Table:
+    tracks, found = job
+    own = np.column_stack([tracks["number"].to_numpy().searchsorted(found[:, :2]), found[:, 2:]])
+    alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist()]
+    rows = decide_samples(join_signatures(tracks), alignments, dict(enumerate(parse_tracks(tracks))))
+    return pa.Table.from_pylist(list(rows), SCHEMA)
 
 
-class _Choice:
-    """Is asked about the tracks from the best on. ``source_keys`` has those of the samples that stay."""
-
-    def __init__(self, signatures: Signatures, tracks: Mapping[int, Track]) -> None:
-        self._signatures, self._tracks = signatures, tracks
-        self._decided: dict[int, dict[str, list[str]]] = {}
-        self.source_keys: dict[str, str] = {}
-
-    def decide(self, number: int, others: Sequence[Alignment]) -> dict[str, list[str]]:
-        """For each sample of a track, the samples that stay in its place, the nearest first; none if it stays itself."""
-        track, better = self._tracks[number], [each for each in others if each.b in self._decided]
-        found = self._decided[number] = {sample: self._instead(span, better) for sample, span in track.samples.items()}
-        self.source_keys |= {sample: track.source[1] for sample, instead in found.items() if not instead}
-        return found
-
-    def _instead(self, span: range, better: Sequence[Alignment]) -> list[str]:
-        shown: set[int] = set()
-        passed: set[int] = set()
-        common: Counter[str] = Counter()
-        for each in better:
-            other = self._tracks[each.b]
-            if not holds_in(self._signatures, each, span):
-                continue
-            there = range(span.start + each.offset, span.stop + each.offset)
-            shown.update(look - each.offset for look in there if 0 <= look < other.looks)
-            for usable in (*other.samples.values(), *other.unused):
-                passed.update(look - each.offset for look in there if look in usable)
-            for sample, own in other.samples.items():
-                looks = min(own.stop, there.stop) - max(own.start, there.start)  # negative if they are apart
-                for staying in self._decided[each.b][sample] or [sample]:
-                    common[staying] = max(looks, common.get(staying, looks))
-        if not common or len(span) - len(shown) > _UNSURE or 2 * len(passed) <= len(span):
-            return []
-        nearest, *further = sorted(common, key=lambda sample: (-common[sample], sample))
-        return [nearest, *(sample for sample in further if common[sample] > _UNSURE)]
+def _join(tables: list[pa.Table]) -> pa.Table:
+    """Each of ``tables`` has its own numbers for ``footage``. The new ones follow the ids of the tracks."""
+    own = np.concatenate([table["footage"].to_numpy() * len(tables) + at for at, table in enumerate(tables)])
+    copies = pa.concat_tables(tables)
+    order = pc.sort_indices(copies["track"]).to_numpy()
+    own[order] = codes(pa.array(own[order]))
+    copies = copies.set_column(SCHEMA.get_field_index("footage"), SCHEMA.field("footage"), [own])
+    return copies.sort_by("clip_id").combine_chunks()

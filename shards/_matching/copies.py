@@ -6,12 +6,13 @@ Whether two clips then show the same is decided by how the face moves and how it
 """
 
 from collections.abc import Iterator
-from itertools import product
+from itertools import islice, product
 from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
+from faceloom.host._counting import counting
 from faceloom.shards._format.signatures import LOOKS_PER_S, LOST, MIRRORED, TURNED, Signatures
 
 _MEET = 5
@@ -77,19 +78,27 @@ def find_links(
 
 
 def find_alignments(
-    signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None = None
+    signatures: Signatures,
+    sources: npt.NDArray[np.int64],
+    ours: npt.NDArray[np.bool_] | None = None,
+    *,
+    pairwise: bool = False,
 ) -> list[Alignment]:
     """All pairs of clips that show the same footage for at least 2 s.
 
     Clips of one source, by the numbers ``sources[N]``, are not compared: their spans say what they have in common. With
     ``ours[N]``, only pairs of one of these clips and one of the others count. Takes up to 1 GB beyond ``signatures``, whose
     arrays may lie in files.
+
+    With ``pairwise``, no other clip has any effect on the result for a pair, so a search can be divided in any way. All looks
+    are then sorted at once.
     """
     found: dict[tuple[int, int], Alignment] = {}
-    for meetings in _meetings(signatures, sources, ours):
+    for meetings in _meetings(signatures, sources, ours, pairwise):
         for start in range(0, len(meetings), _PAIRS):
             some = meetings[start : start + _PAIRS]
-            alike, offsets = _compare(signatures, some)
+            longest = int((signatures.starts[some[:, 0] + 1] - signatures.starts[some[:, 0]]).max())
+            alike, offsets = _compare(signatures, some, _AROUND if pairwise else min(_AROUND, longest))
             for (a, b, mirrored, _, _), offset in zip(some[alike].tolist(), offsets[alike].tolist(), strict=True):
                 found.setdefault((a, b), Alignment(a, b, bool(mirrored), offset))
     return [found[pair] for pair in sorted(found)]
@@ -112,44 +121,39 @@ def holds_in(signatures: Signatures, alignment: Alignment, span: range) -> bool:
 
 
 def _meetings(
-    signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None
+    signatures: Signatures, sources: npt.NDArray[np.int64], ours: npt.NDArray[np.bool_] | None, pairwise: bool
 ) -> Iterator[npt.NDArray[np.int64]]:
     """Pairs of clips with a common look, portion by portion: ``[n, 5]``.
 
     The columns are the clips, a < b, whether one is mirrored, and the positions of the looks in their clips.
     """
-    portions = -(-len(signatures.faces) // _PORTION)
-    for half, portion in product((0, 1), range(portions)):
-        codes, looks = _portion(signatures, ours, half, portion, portions)
-        order = np.argsort(codes)
-        codes, looks = codes[order], looks[order]
+    size = max(1, len(signatures.faces)) if pairwise else _PORTION
+    portions = -(-len(signatures.faces) // size)
+    for half, portion in counting(product((0, 1), range(portions)), 2 * portions, "portion"):
+        codes, looks = _portion(signatures, half, portion, size)
         clips = np.searchsorted(signatures.starts, looks, "right") - 1
-        flipped = _code(signatures.faces[looks], half) != codes
-        # Each look meets the next one, then the one after that, for as long as one half agrees.
-        first, distance = np.arange(len(codes)), 0
+        if ours is None:
+            order, first = np.argsort(codes), np.arange(len(codes))
+            second = first + 1
+        else:
+            of_ours = ours[clips]
+            own, other = (side[np.argsort(codes[side])] for side in map(np.flatnonzero, (of_ours, ~of_ours)))
+            order, first = np.concatenate([own, other]), np.arange(len(own))
+            second = len(own) + np.searchsorted(codes[other], codes[own] >> _HALF << _HALF)
+        codes, looks, clips = codes[order], looks[order], clips[order]
         met = [np.empty((0, 5), np.int64)]
-        while len(first) and distance < _CROWD:
-            distance += 1
-            first = first[first + distance < len(codes)]
-            apart = codes[first] ^ codes[first + distance]
-            agree = apart >> _HALF == 0
-            first, apart = first[agree], apart[agree]
-            i = first[np.bitwise_count(apart) <= _MEET]
-            j = i + distance
-            new = sources[clips[i]] != sources[clips[j]]
-            if ours is not None:
-                new &= ours[clips[i]] != ours[clips[j]]
-            i, j = i[new], j[new]
-            if len(i):
-                i, j = np.where(clips[i] < clips[j], (i, j), (j, i))
-                at = [looks[k] - signatures.starts[clips[k]] for k in (i, j)]
-                met.append(np.column_stack([clips[i], clips[j], flipped[i] != flipped[j], *at]))
+        for near in islice(_walk(codes, first, second), None if pairwise or ours is not None else _CROWD):
+            both = near[:, sources[clips[near[0]]] != sources[clips[near[1]]]]
+            both = np.where(clips[both[0]] < clips[both[1]], both, both[::-1])
+            flipped = _code(signatures.faces[looks[both]], half) != codes[both]
+            at = looks[both] - signatures.starts[clips[both]]
+            met.append(np.column_stack([*clips[both], flipped[0] != flipped[1], *at]))
         together = np.concatenate(met)
         a, b, mirrored, look_a, look_b = together.T
         pair = (a * len(sources) + b) * 2 + mirrored
         # Of the looks that two clips have in common at one offset, the middle one lies deepest in what they share.
         alignment = pair << 12 | (look_a - look_b) // _TOGETHER & 0xFFF
-        order = np.lexsort((look_a, alignment))
+        order = np.lexsort((look_b, look_a, alignment) if pairwise else (look_a, alignment))
         _, begins, count = np.unique(alignment[order], return_index=True, return_counts=True)
         once = order[begins + count // 2]
         promise = _promise(signatures, together[once])
@@ -157,6 +161,18 @@ def _meetings(
         by_promise = once[np.lexsort((-promise, pair[once]))]
         _, best = np.unique(pair[by_promise], return_index=True)
         yield together[by_promise[best]]
+
+
+def _walk(
+    codes: npt.NDArray[np.uint64], first: npt.NDArray[np.int64], second: npt.NDArray[np.int64]
+) -> Iterator[npt.NDArray[np.int64]]:
+    """Each look ``first`` meets its ``second``, then the next, for as long as one half agrees. Yields pairs, ``[2, n]``."""
+    while len(first):
+        apart = codes[first] ^ codes.take(second, mode="clip")
+        agree = (apart >> _HALF == 0) & (second < len(codes))
+        near = np.flatnonzero(agree & (np.bitwise_count(apart) <= _MEET))
+        yield np.stack([first[near], second[near]])
+        first, second = first[agree], second[agree] + 1
 
 
 def _promise(signatures: Signatures, met: npt.NDArray[np.int64]) -> Floats:
@@ -215,13 +231,13 @@ def _correlation(
 
 
 def _portion(
-    signatures: Signatures, ours: npt.NDArray[np.bool_] | None, half: int, portion: int, portions: int
+    signatures: Signatures, half: int, portion: int, size: int
 ) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
     """The codes of those looks that belong to ``portion``, and their positions in ``signatures.faces``."""
     codes, looks = [np.empty(0, np.uint64)], [np.empty(0, np.int64)]
-    starts = signatures.starts
-    for start in range(0, len(signatures.faces), _PORTION):
-        faces = np.asarray(signatures.faces[start : start + _PORTION])
+    starts, portions = signatures.starts, -(-len(signatures.faces) // size)
+    for start in range(0, len(signatures.faces), size):
+        faces = np.asarray(signatures.faces[start : start + size])
         code = np.minimum(_code(faces, half), _code(faces ^ MIRRORED, half))
         # A face that does not move looks the same again and again.
         new = np.append(True, faces[1:] != faces[:-1])
@@ -230,12 +246,7 @@ def _portion(
         chosen = np.flatnonzero(new & (faces != 0) & ((code >> _HALF) % np.uint64(portions) == portion))
         codes.append(code[chosen])
         looks.append(chosen + start)
-    code, look = np.concatenate(codes), np.concatenate(looks)
-    if ours is not None:
-        of_ours = ours[np.searchsorted(starts, look, "right") - 1]
-        sought = np.isin(code >> _HALF, np.unique(code[of_ours] >> _HALF))
-        code, look = code[sought], look[sought]
-    return code, look
+    return np.concatenate(codes), np.concatenate(looks)
 
 
 def _code(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.uint64]:
@@ -243,10 +254,11 @@ def _code(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.uint64]:
     return faces if half else faces << _HALF | faces >> _HALF
 
 
-def _compare(signatures: Signatures, met: npt.NDArray[np.int64]) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.int64]]:
+def _compare(
+    signatures: Signatures, met: npt.NDArray[np.int64], reach: int
+) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.int64]]:
     """Which meetings ``met[n, 5]`` are of clips that show the same footage, and how many looks later clip b shows it."""
     a, b, mirrored, look_a, look_b = met[:, :, None].transpose(1, 0, 2)
-    reach = min(_AROUND, int((signatures.starts[a + 1] - signatures.starts[a]).max()))
     looks = look_a + np.arange(-reach, reach)
     offsets = look_b - look_a + _LAGS
     others = looks[:, None] + offsets[..., None]

@@ -8,19 +8,33 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.signatures import LOOKS_PER_S
-from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.catalogue import Extract
+from faceloom.shards._format.ledger_reading import read_checked
+from faceloom.shards._format.signatures import LOOKS_PER_S, MOTIONS, SIGNATURE_FOLDER, Signatures, read_part
+from faceloom.shards._format.storage import file_sizes, map_parts
 from faceloom.shards._format.tracks import Stretches, track_of
-from faceloom.shards.dataset import index_path, ledger_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 
 _COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 _STATISTICS = ["face_height_px", "source_fps", "sharpness"]
+_SPANS = pa.list_(pa.list_(pa.int32()))
+SCHEMA = pa.schema(
+    {
+        **dict.fromkeys(("track_id", "clip_id", "dataset", "source_key"), pa.string()),
+        **dict.fromkeys(("part", "looks"), pa.int32()),
+        **dict.fromkeys(("start_s", "face_px", "source_fps", "sharpness"), pa.float64()),
+        "samples": pa.list_(pa.string()),
+        **dict.fromkeys(("spans", "unused"), _SPANS),
+        **dict.fromkeys(("faces", "motion"), pa.large_binary()),
+    }
+)
+"""The catalogue's row for a :class:`Track` with a signature. ``spans`` has the start and stop of each of the ``samples``."""
 
 
 @dataclass(frozen=True)
@@ -47,30 +61,72 @@ class Track:
     sharpness: float
 
 
-def read_tracks(root: Path, parts: int, looks: Mapping[str, int]) -> Iterator[Track]:
-    """The tracks that ``looks`` names, with the lengths of their signatures. Reads no video.
+def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
+    """The version of each block for :data:`EXTRACT`; empty if it has no signatures."""
+    sizes = file_sizes(root / SIGNATURE_FOLDER)
+    names = (f"{part_name(part)}.parquet" for part in itertools.count())
+    return tuple(
+        f"{ledger} {sizes[name]}" if name in sizes else "" for ledger, name in zip(record.ledger, names, strict=False)
+    )
 
-    Raises :class:`UserError` if the dataset is damaged.
+
+def _extract(root: Path, part: int, version: str) -> pa.Table:
+    if not version or not len(signatures := read_part(root, part)):
+        return SCHEMA.empty_table()
+    ledger = read_checked(root, part, version.split()[0], _COLUMNS + _STATISTICS)
+    kept, lanes = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept")), _lanes(ledger)
+    samples: dict[str, list[dict[str, Any]]] = {}
+    for track, row in zip(track_of(kept).to_pylist(), kept.to_pylist(), strict=True):
+        samples.setdefault(track, []).append(row)
+    found = [
+        _describe(signature, part, rows, lanes.get(rows[0]["clip_id"], []))
+        for signature in signatures.to_pylist()
+        if (rows := samples.get(signature["clip_id"]))
+    ]
+    return pa.Table.from_pylist(found, SCHEMA)
+
+
+EXTRACT = Extract("tracks", 1, _extract)
+
+
+def add_rates(root: Path, tracks: pa.Table) -> pa.Table:
+    """``tracks``, which are in the order of their parts, with ``pictures_per_s``. Only the shards have it.
+
+    Raises :class:`UserError` if they are damaged.
     """
-    for part, (path, file) in enumerate(parquet_sources([ledger_path(root, part) for part in range(parts)])):
-        try:
-            with pq.ParquetFile(file) as opened:
-                ledger = opened.read(columns=_COLUMNS + _STATISTICS)
-            kept = ledger.filter(pc.equal(ledger["outcome"], "kept")).drop_columns("stretches")
-            samples: dict[str, list[dict[str, Any]]] = {}
-            for at, track in enumerate(track_of(kept).to_pylist()):
-                if track in looks:
-                    samples.setdefault(track, []).extend(kept.slice(at, 1).to_pylist())
-            if not samples:
-                continue
-            index, lanes = read_index(index_path(root, part)), _lanes(ledger)
-            for track, rows in samples.items():
-                meta = json.loads(read_field(tar_path(root, part), index.entry(rows[0]["clip_id"], "meta.json")))
-                yield _track(track, part, rows, lanes.get(rows[0]["clip_id"], []), looks[track], meta)
-        except DamageError as error:
-            raise UserError(f"{error}; see what is damaged: faceloom verify {root}") from None
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
+    firsts: dict[int, list[str]] = {}
+    for part, samples in zip(tracks["part"].to_pylist(), tracks["samples"].to_pylist(), strict=True):
+        firsts.setdefault(part, []).append(samples[0])
+
+    def read(part: int) -> list[float]:
+        index, tar = read_index(index_path(root, part)), tar_path(root, part)
+        metas = (json.loads(read_field(tar, index.entry(sample, "meta.json"))) for sample in firsts[part])
+        return [meta.get("pictures_per_s", inf) for meta in metas]
+
+    try:
+        rates = list(itertools.chain.from_iterable(map_parts(root, read, firsts)))
+    except (DamageError, OSError) as error:
+        raise UserError(f"{error}; see what is damaged: faceloom verify {root}") from None
+    return tracks.append_column("pictures_per_s", [np.minimum(tracks["source_fps"].to_numpy(), rates)])
+
+
+def parse_tracks(tracks: pa.Table) -> Iterator[Track]:
+    """The rows that :func:`add_rates` gives."""
+    same = ("track_id", "clip_id", "part", "start_s", "looks", "face_px", "pictures_per_s", "sharpness")
+    for row in tracks.drop_columns(["faces", "motion"]).to_pylist():
+        yield Track(
+            source=(row["dataset"], row["source_key"]),
+            samples={sample: range(*span) for sample, span in zip(row["samples"], row["spans"], strict=True)},
+            unused=tuple(range(*span) for span in row["unused"]),
+            **{name: row[name] for name in same},
+        )
+
+
+def join_signatures(tracks: pa.Table) -> Signatures:
+    """The signatures in some rows of :data:`SCHEMA`."""
+    faces, motion = (b"".join(tracks[name].to_numpy()) for name in ("faces", "motion"))
+    starts = np.append(0, tracks["looks"].to_numpy()).cumsum(dtype=np.int64)
+    return Signatures(np.frombuffer(faces, "<u8"), np.frombuffer(motion, np.int8).reshape(-1, MOTIONS), starts, {})
 
 
 def _lanes(ledger: pa.Table) -> dict[str, Stretches]:
@@ -83,30 +139,31 @@ def _lanes(ledger: pa.Table) -> dict[str, Stretches]:
     return found
 
 
-def _track(
-    track: str, part: int, rows: list[dict[str, Any]], lane: Stretches, looks: int, meta: Mapping[str, Any]
-) -> Track:
-    first, start_s = rows[0], None
-    samples = {row["clip_id"]: range(looks) for row in rows}
+def _describe(signature: Mapping[str, Any], part: int, rows: list[dict[str, Any]], lane: Stretches) -> dict[str, Any]:
+    first, start_s, looks = rows[0], None, len(signature["faces"]) // 8
+    samples = {row["clip_id"]: [0, looks] for row in rows}
     unused = []
     if lane and abs(lane[-1]["t1_s"] - lane[0]["t0_s"] - looks / LOOKS_PER_S) < 0.5:
         start_s = lane[0]["t0_s"]
         for each in lane:
-            span = range(*(min(looks, round((each[end] - start_s) * LOOKS_PER_S)) for end in ("t0_s", "t1_s")))
+            span = [min(looks, round((each[end] - start_s) * LOOKS_PER_S)) for end in ("t0_s", "t1_s")]
             if each["sample"] in samples:
                 samples[each["sample"]] = span
             elif each["outcome"] == "unused":
                 unused.append(span)
-    return Track(
-        track_id=track,
-        clip_id=first["of_clip"] or first["clip_id"],
-        part=part,
-        source=(first["dataset"], first["source_key"]),
-        start_s=start_s,
-        looks=looks,
-        samples=samples,
-        unused=tuple(unused),
-        face_px=first["face_height_px"] or 0.0,
-        pictures_per_s=min(first["source_fps"] or inf, meta.get("pictures_per_s", inf)),
-        sharpness=sum(row["sharpness"] or 0.0 for row in rows) / len(rows),
-    )
+    return {
+        **signature,
+        "track_id": signature["clip_id"],
+        "clip_id": first["of_clip"] or first["clip_id"],
+        "dataset": first["dataset"],
+        "source_key": first["source_key"],
+        "part": part,
+        "looks": looks,
+        "start_s": start_s,
+        "face_px": first["face_height_px"] or 0.0,
+        "source_fps": first["source_fps"] or inf,
+        "sharpness": sum(row["sharpness"] or 0.0 for row in rows) / len(rows),
+        "samples": list(samples),
+        "spans": list(samples.values()),
+        "unused": unused,
+    }

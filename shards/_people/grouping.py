@@ -37,14 +37,55 @@ def sort_into_people(embeddings: NDArray[np.floating], good: NDArray[np.bool_], 
     The same input in the same order gives the same result.
     """
     groups = Groups(embeddings, links.apart, links.exclusive)
-    edges = scipy.sparse.coo_array((np.ones(len(links.same), bool), tuple(links.same.T)), (len(good),) * 2)
-    linked = np.unique(links.same)
-    _merge(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
+    _connect(groups, links.same)
     firm = np.unique(groups.of_lanes()[good])
     poor = np.setdiff1d(groups.of_lanes(), firm)
     _attach(groups, poor, link(groups, firm, limit), limit)
     link(groups, groups.remaining(poor), _AMONG_POOR * limit)
     return groups
+
+
+def add_to_people(
+    embeddings: NDArray[np.floating], good: NDArray[np.bool_], links: Links, limit: float, known: Ints
+) -> Groups:
+    """Like :func:`sort_into_people`, if most lanes have the number of a person in ``known``, and new lanes have -1.
+
+    Known lanes of one person stay together. Only the people who are near a new lane are compared, and they may unite.
+    """
+    groups, is_new = Groups(embeddings, links.apart, links.exclusive), known < 0
+    decides = good | ~np.isin(known, known[good])
+    decides[links.same] = True
+    core, carried = np.flatnonzero(~is_new & decides), np.flatnonzero(~is_new & ~decides)
+    founder = np.full(known.max() + 1, len(known))
+    np.minimum.at(founder, known[core], core)
+    _connect(groups, np.concatenate([links.same, np.column_stack([founder[known[core]], core])]))
+    groups.carry(carried, founder[known[carried]])
+
+    def list_groups(lanes: NDArray[np.bool_]) -> Ints:
+        return np.flatnonzero(np.bincount(groups.of_lanes()[lanes]))
+
+    def add_near(some: Ints, among: Ints, reach: float) -> Ints:
+        found = groups.nearest(some, np.setdiff1d(among, some), _CHOICES, reach)[0]
+        return np.union1d(some, found[found >= 0])
+
+    firm, new = list_groups(good), list_groups(is_new)
+    poor = np.setdiff1d(list_groups(~good), firm)
+    changed = link(groups, add_near(np.intersect1d(new, firm), firm, limit), limit)
+    # A poor face may have waited for a good view of its person.
+    waiting = np.intersect1d(poor, np.union1d(new, add_near(changed, poor, limit)))
+    _attach(groups, waiting, groups.remaining(firm), limit)
+    link(groups, add_near(groups.remaining(waiting), groups.remaining(poor), _AMONG_POOR * limit), _AMONG_POOR * limit)
+    own = groups.of_lanes()
+    members = np.concatenate([np.unique(own[carried]), carried])
+    _merge(groups, members, own[members])
+    return groups
+
+
+def _connect(groups: Groups, pairs: Ints) -> None:
+    """Unite the single lanes that ``pairs`` connect."""
+    edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(groups.sizes),) * 2)
+    linked = np.flatnonzero(np.bincount(pairs.ravel()))
+    _merge(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
 
 
 def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:

@@ -4,15 +4,20 @@ The distance of two groups is the root mean square over all pairs of their lanes
 means, plus the spread of each. So it costs the same for groups of any size.
 """
 
+from functools import partial
+
 import numpy as np
 import scipy
 from numpy.typing import NDArray
 
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._people.index import CELL, Floats, Ints, cells
 
 _TREES = 8
 _LARGEST = 64
 """So many of the largest groups are compared with every other, wherever the index puts them."""
+_MANY = 20_000
+"""From so many groups on, each tree is a task."""
 
 
 class Groups:
@@ -54,12 +59,11 @@ class Groups:
 
     def squares(self, a: Ints, b: Ints) -> Floats:
         """The squared distances of the groups ``a`` from the groups ``b``: ``[A, B]``."""
-        left, right = self.means[a], self.means[b]
-        # Two more columns make the product add the lengths, which saves two passes over the result.
-        own_left, own_right = (np.einsum("ij,ij->i", each, each) for each in (left, right))
-        left = np.column_stack([-2 * left, own_left + self.spreads[a], np.ones(len(a), np.float32)])
-        right = np.column_stack([right, np.ones(len(b), np.float32), own_right + self.spreads[b]])
-        return left @ right.T
+        return _square(self.means, self.spreads, a, b)
+
+    def carry(self, lanes: Ints, into: Ints) -> None:
+        """Put single ``lanes`` into groups. They have no effect on distances until they are merged with these."""
+        self._parents[lanes] = into
 
     def merge(self, groups: Ints, labels: NDArray[np.integer]) -> Ints:
         """Unite the ``groups`` that have the same label. Returns the group that each is now part of."""
@@ -80,30 +84,72 @@ class Groups:
 
         All are groups, in ascending order. The results are ``[Q, count]``, nearest first, and filled up with -1 and infinity.
         """
-        found = np.full((len(queries), count), -1)
-        squares = np.full(found.shape, np.inf, np.float32)
-        asks, answers = np.zeros((2, len(self.sizes)), bool)
-        asks[queries], answers[targets] = True, True
-        largest = targets[np.argsort(-self.sizes[targets], kind="stable")[:_LARGEST]]
-
-        def compare(a: Ints, b: Ints) -> None:
-            new = self.squares(a, b)
-            rows, columns = np.divmod(np.flatnonzero(new <= reach**2), len(b))
-            at, other, square = np.searchsorted(queries, a)[rows], b[columns], new[rows, columns]
-            better = (square < squares[at, -1]) & (a[rows] != other) & (found[at] != other[:, None]).all(axis=1)
-            changed = np.unique(at[better])
-            at = np.concatenate([at[better], changed.repeat(count)])
-            other = np.concatenate([other[better], found[changed].ravel()])
-            square = np.concatenate([square[better], squares[changed].ravel()])
-            order = np.lexsort((square, at))
-            best = order[np.searchsorted(at[order], changed)[:, None] + np.arange(count)]
-            found[changed], squares[changed] = other[best], square[best]
-
+        best = _Nearest(self.means, self.spreads, queries, count, reach)
         few = len(targets) <= CELL
+        largest = targets[np.argsort(-self.sizes[targets], kind="stable")[:_LARGEST]]
         for start in range(0, len(queries) if len(targets) else 0, CELL):
-            compare(queries[start : start + CELL], targets if few else largest)
-        for seed in range(0 if few else _TREES):
-            for cell in cells(self.means, np.flatnonzero(asks | answers), seed):
-                if asks[cell].any() and answers[cell].any():
-                    compare(cell[asks[cell]], cell[answers[cell]])
-        return found, np.sqrt(squares.clip(0))
+            best.compare(queries[start : start + CELL], targets if few else largest)
+        seeds = range(0 if few or not len(queries) else _TREES)
+        if seeds and len(own := np.union1d(queries, targets)) >= _MANY:
+            asks, answers = own.searchsorted(queries), own.searchsorted(targets)
+            search = partial(_search_tree, self.means[own], self.spreads[own], asks, answers, count, reach)
+            for at, other, square in map_tasks(search, seeds, "round"):
+                best.offer(at, own[other], square)
+        else:
+            for seed in seeds:
+                best.search(targets, seed)
+        return best.found, np.sqrt(best.squares.clip(0))
+
+
+class _Nearest:
+    """What is ``found`` so far for each of ``queries``, with the ``squares`` of the distances."""
+
+    def __init__(self, means: Floats, spreads: Floats, queries: Ints, count: int, reach: float) -> None:
+        self._means, self._spreads, self._queries, self._reach = means, spreads, queries, reach
+        self.found = np.full((len(queries), count), -1)
+        self.squares = np.full(self.found.shape, np.inf, np.float32)
+
+    def search(self, targets: Ints, seed: int) -> None:
+        """Compare within the cells of one tree."""
+        asks, answers = np.zeros((2, len(self._means)), bool)
+        asks[self._queries], answers[targets] = True, True
+        for cell in cells(self._means, np.flatnonzero(asks | answers), seed):
+            if asks[cell].any() and answers[cell].any():
+                self.compare(cell[asks[cell]], cell[answers[cell]])
+
+    def compare(self, a: Ints, b: Ints) -> None:
+        """Compare each of the queries ``a`` with all of ``b``."""
+        new = _square(self._means, self._spreads, a, b)
+        rows, columns = np.divmod(np.flatnonzero(new <= self._reach**2), len(b))
+        self.offer(np.searchsorted(self._queries, a)[rows], b[columns], new[rows, columns])
+
+    def offer(self, at: Ints, other: Ints, square: Floats) -> None:
+        """Give each query number ``at`` the group ``other``, if that is among its nearest."""
+        found, squares, count = self.found, self.squares, self.found.shape[1]
+        better = (square < squares[at, -1]) & (self._queries[at] != other) & (found[at] != other[:, None]).all(axis=1)
+        changed = np.unique(at[better])
+        at = np.concatenate([at[better], changed.repeat(count)])
+        other = np.concatenate([other[better], found[changed].ravel()])
+        square = np.concatenate([square[better], squares[changed].ravel()])
+        order = np.lexsort((square, at))
+        best = order[np.searchsorted(at[order], changed)[:, None] + np.arange(count)]
+        found[changed], squares[changed] = other[best], square[best]
+
+
+def _search_tree(
+    means: Floats, spreads: Floats, queries: Ints, targets: Ints, count: int, reach: float, seed: int
+) -> tuple[Ints, Ints, Floats]:
+    """The arguments for :meth:`_Nearest.offer`."""
+    best = _Nearest(means, spreads, queries, count, reach)
+    best.search(targets, seed)
+    at, column = np.nonzero(best.found >= 0)
+    return at, best.found[at, column], best.squares[at, column]
+
+
+def _square(means: Floats, spreads: Floats, a: Ints, b: Ints) -> Floats:
+    left, right = means[a], means[b]
+    # Two more columns make the product add the lengths, which saves two passes over the result.
+    own_left, own_right = (np.einsum("ij,ij->i", each, each) for each in (left, right))
+    left = np.column_stack([-2 * left, own_left + spreads[a], np.ones(len(a), np.float32)])
+    right = np.column_stack([right, np.ones(len(b), np.float32), own_right + spreads[b]])
+    return left @ right.T

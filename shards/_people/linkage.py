@@ -4,11 +4,10 @@ Every step builds the index anew, over the groups' means. So a thousand lanes th
 do not hide the next video of their person.
 """
 
-import itertools
-
 import numpy as np
 import scipy
 
+from faceloom.host._counting import counting
 from faceloom.shards._people.groups import Groups
 from faceloom.shards._people.index import CELL, Ints, cells
 
@@ -21,7 +20,8 @@ _LARGEST = 256
 
 def link(groups: Groups, among: Ints, limit: float) -> Ints:
     """Unite those of the groups ``among`` that are at most ``limit`` apart. Returns the groups that remain."""
-    for seed, share in enumerate(itertools.chain(_STEPS, [1.0] * _LAST_TREES)):
+    shares = (*_STEPS, *[1.0] * _LAST_TREES)
+    for seed, share in enumerate(counting(shares, len(shares), "round") if len(among) > CELL else shares):
         apart, exact = groups.apart(), len(among) <= CELL
         for cell in cells(groups.means, among, seed):
             _link_cell(groups, cell, apart, (share * limit) ** 2)

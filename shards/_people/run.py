@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.codes import codes
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._format.people import (
@@ -27,7 +28,7 @@ from faceloom.shards._format.reviewed_people import REVIEWED, SPLIT_OFF, as_foun
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._people.doubts import doubts
 from faceloom.shards._people.evidence import evidence, names_of
-from faceloom.shards._people.grouping import sort_into_people
+from faceloom.shards._people.grouping import add_to_people, sort_into_people
 from faceloom.shards._people.ids import give_ids
 from faceloom.shards._people.index import Ints
 from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes
@@ -40,6 +41,8 @@ logger = getLogger("faceloom.shards.people")
 LIMITS = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 """Only dlib's is measured. For embeddings of length 1, a distance of 1 is a cosine of 0.5."""
 _FLAGS = (REVIEWED, SPLIT_OFF)
+_LEAST_KNOWN, _MOST_NEW = 20_000, 0.25
+"""All lanes are sorted anew, unless so many have a person already, and the new ones are at most this share of these."""
 
 
 def limit_of(config: Mapping[str, Any]) -> float:
@@ -67,7 +70,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
         if is_outdated := _is_outdated(before, record):
             Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
             lanes = read_lanes(root)
-            rows, found = lanes.rows, grouped(lanes, limit_of(record.config))
+            rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before)
             del lanes
             earlier = _earlier(before)
             if reused is not None:  # behind its own, which count first
@@ -91,7 +94,7 @@ def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     Blocks that are damaged or not committed are skipped.
     """
     lanes = read_lanes(root, parts, skip_damaged=True)
-    found = grouped(lanes, limit_of(DatasetRecord.load(root).config))
+    found = grouped(lanes, limit_of(DatasetRecord.load(root).config), before)
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
 
 
@@ -119,10 +122,19 @@ def _earlier(people: pa.Table) -> pa.Table:
     return pa.table({"lane_id": people["lane_id"], "person": as_found(people)["person"], **flags})
 
 
-def grouped(lanes: Lanes, limit: float) -> tuple[Ints, pa.Array, pa.ListArray]:
-    """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show."""
+def grouped(lanes: Lanes, limit: float, before: pa.Table | None = None) -> tuple[Ints, pa.Array, pa.ListArray]:
+    """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show.
+
+    A large dataset that has grown a little goes on from its table ``before``. All doubts are found anew in any case.
+    """
     good, links = evidence(lanes, limit)
-    groups = sort_into_people(lanes.embeddings, good, links, limit)
+    known = np.full(len(good), -1)
+    if before is not None and len(before) >= _LEAST_KNOWN:
+        known = codes(as_found(before)["person"].take(pc.index_in(lanes.rows["lane_id"], before["lane_id"])))
+    if (count := np.count_nonzero(known >= 0)) >= _LEAST_KNOWN and len(known) - count <= _MOST_NEW * count:
+        groups = add_to_people(lanes.embeddings, good, links, limit, known)
+    else:
+        groups = sort_into_people(lanes.embeddings, good, links, limit)
     sure, may_be = doubts(lanes, good, groups, limit)
     people, person = np.unique(groups.of_lanes(), return_inverse=True)
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)

@@ -112,7 +112,10 @@ def test_decisions_follow_a_renamed_video_into_a_new_build(old, tmp_path):
     assert dropped_times(new) == [("talks/a", 8)]
 
 
-def test_decisions_follow_a_video_that_was_renamed_within_the_footage(old):
+@pytest.mark.parametrize("has_catalogue", [False, True])
+def test_decisions_follow_a_video_that_was_renamed_within_the_footage(old, has_catalogue):
+    if has_catalogue:
+        (old / "catalogue").mkdir()
     decide(old, "drop", "a", 8)
     build(old, "a", "b", "talks/a")
     with deciding(old, "review"):

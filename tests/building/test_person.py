@@ -141,3 +141,15 @@ def test_a_photo_does_not_choose_again_whom_a_reviewer_has_split_off(tmp_path):
     Reviewer(out / "dataset").split("twin.mp4 0 0")
     choose(out, photos=[face("carl")])
     assert chosen(out) == ["carl.mp4"]
+
+
+def test_the_same_choice_is_not_made_again_until_something_changes(tmp_path, monkeypatch):
+    (tmp_path / "dataset" / "catalogue").mkdir(parents=True)
+    out, photos = built(tmp_path, ANNA, BOB), [face("anna", 9)]
+    told = choose(out, photos=photos)
+    with monkeypatch.context() as patch:
+        patch.delattr("faceloom.building._person.choosing.shares_of")
+        assert choose(out, photos=photos) == told
+    choose(out, who=["all"])
+    assert (choose(out, photos=photos), chosen(out)) == (told, ["anna.mp4"])
+    assert "in 3 samples" in choose(built(out, ANNA, BOB, AGAIN), photos=photos)

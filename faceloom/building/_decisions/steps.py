@@ -4,10 +4,12 @@ import shlex
 from pathlib import Path
 
 from faceloom.building._decisions.inheriting import merged, to_inherit
-from faceloom.building._decisions.sources import Renaming
+from faceloom.building._decisions.sources import FILES_EXTRACT, Renaming
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import (
     Decision,
     deciding,
@@ -15,6 +17,7 @@ from faceloom.shards._format.decisions import (
     read_decisions,
     write_decisions,
 )
+from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people_of_samples import has_people
 
 
@@ -43,7 +46,10 @@ def _follow_renamed(dataset: Path) -> list[str]:
     """A video that was renamed within the footage is in the dataset under both names."""
     if not (own := read_decisions(dataset)):
         return []
-    renaming = Renaming(dataset, dataset)
+    with writing(dataset, "build", "build"):
+        catalogue = Catalogue(dataset)
+        catalogue.update([FILES_EXTRACT], map_tasks)
+        renaming = Renaming(dataset, dataset, own, catalogue)
     if not (moved := sum(renaming(each) != each for each in own)):
         return []
     decisions = counted(moved, "decision", grouped=True)

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.building._person.remembering import recall_choice, remember_choice
 from faceloom.building._person.shares import Shares, shares_of
 from faceloom.building._person.wanted import Wanted, start_again, unused_note
 from faceloom.building._request import Request
@@ -58,6 +59,10 @@ def choose_people(request: Request, wanted: Wanted, config: CurationConfig) -> C
     from faceloom.building._person.sheet import remove_sheet
 
     with writing(request.dataset, "build", "build"), changing_people(request.dataset, "build"):
+        if request.person:
+            remove_sheet(request)
+        if told := recall_choice(request, wanted):
+            return Choice(told)
         people = read_people(request.dataset)
 
         def store(chosen: Collection[str] | None) -> pa.Table:
@@ -69,8 +74,6 @@ def choose_people(request: Request, wanted: Wanted, config: CurationConfig) -> C
         if config.people.photos and not has_choice(people):
             people = store([])  # those who merely look a little like the photos must not be exported
         notes: list[str] = []
-        if request.person:
-            remove_sheet(request)
         if EVERYBODY in request.person:
             store(None)
             return Choice(["kept: everybody"])
@@ -80,10 +83,12 @@ def choose_people(request: Request, wanted: Wanted, config: CurationConfig) -> C
                 people = store(_Search(wanted, config, people, shares, notes).everybody())
             except UserError as error:
                 return Choice(refusal=error)
-    if not pc.any(people["chosen"], min_count=0).as_py():
-        remedy = "" if config.people.photos else f", or --person {EVERYBODY}"
-        return Choice(refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}"))
-    return Choice([*_lines(request, config, people, shares), *notes])
+        if not pc.any(people["chosen"], min_count=0).as_py():
+            remedy = "" if config.people.photos else f", or --person {EVERYBODY}"
+            return Choice(refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}"))
+        told = [*_lines(request, config, people, shares), *notes]
+        remember_choice(request, wanted, told)
+    return Choice(told)
 
 
 @dataclass(frozen=True)

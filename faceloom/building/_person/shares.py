@@ -2,13 +2,16 @@
 
 from collections import Counter
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
@@ -30,18 +33,32 @@ def shares_of(dataset: Path, people: pa.Table) -> Shares:
     """Count the complete ``dataset``. Raises :class:`UserError` if its ledger cannot be read."""
     paths = [ledger_path(dataset, part) for part in range(DatasetRecord.load(dataset).manifest.blocks)]
     shares = Shares(Counter(), Counter(), Counter())
-    for part, ledger in enumerate(read_fragments(paths, _COLUMNS)):
-        lanes = people.filter(pc.equal(people["part"], part)).select(["clip_id", "lane", "t0_s", "track", "person"])
-        by_track = {row["track"]: row["person"] for row in lanes.to_pylist()}
-        by_start = {(row["clip_id"], row["lane"], row["t0_s"]): row["person"] for row in lanes.to_pylist()}
-        kept = ledger.filter(pc.equal(ledger["outcome"], "kept"))
-        by_sample = dict(zip(kept["clip_id"].to_pylist(), map(by_track.get, track_of(kept).to_pylist()), strict=True))
-        shares.samples.update(by_sample.values())
-        for row in ledger.select(["clip_id", "stretches"]).drop_null().to_pylist():
-            for each in row["stretches"]:
-                seconds = each["t1_s"] - each["t0_s"]
-                if each["sample"] in by_sample:
-                    shares.seconds[by_sample[each["sample"]]] += seconds
-                elif each["rule"] == NOT_IN_PHOTOS:
-                    shares.skipped_s[by_start.get((row["clip_id"], each["lane"], each["t0_s"]))] += seconds
+    people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
+    fragments = iter(read_fragments(paths, _COLUMNS))
+    for first in range(0, len(paths), VOLUME_BLOCKS):
+        ledger = pa.concat_tables(islice(fragments, VOLUME_BLOCKS), promote_options="permissive").combine_chunks()
+        lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
+        kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
+        owners = lanes["person"].take(pc.index_in(track_of(kept), lanes["track"]))
+        shares.samples.update(owners.to_numpy())
+        lists = ledger["stretches"].combine_chunks()
+        stretches = pa.Table.from_struct_array(lists.flatten())
+        seconds = pc.subtract(stretches["t1_s"], stretches["t0_s"])
+        sample = pc.index_in(stretches["sample"], kept["clip_id"])
+        _add(shares.seconds, owners.take(sample.drop_null()), seconds.filter(sample.is_valid()))
+        skipped = pc.and_(sample.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
+        stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(lists)))
+        if len(stretches := stretches.filter(skipped)):
+            lane = pc.index_in(_name_starts(stretches), _name_starts(lanes))
+            _add(shares.skipped_s, lanes["person"].take(lane), seconds.filter(skipped))
     return shares
+
+
+def _name_starts(rows: pa.Table) -> pa.ChunkedArray:
+    return pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), " ")
+
+
+def _add(totals: Counter[str | None], people: pa.ChunkedArray, seconds: pa.ChunkedArray) -> None:
+    names = people.unique()
+    sums = np.bincount(pc.index_in(people, names).to_numpy(), seconds.to_numpy())
+    totals.update(dict(zip(names.to_pylist(), sums.tolist(), strict=True)))
