@@ -1,35 +1,38 @@
 """How well the plan shuffles, beside a permutation of the whole epoch: ``python -m bench.shuffle``.
 
-100 shards of 256 samples, batches of 512, averaged over ten epochs. What windows cost is that samples of one shard come near
-each other; the table says how near.
+25 600 samples in shards of 42, 256 and 300, batches of 512, averaged over ten epochs. What windows cost is that samples
+of one shard come near each other; the table says how near.
 """
 
+from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 
 import numpy as np
 
 from faceloom.shards.plan import DatasetShape, Plan
 
-SHARDS, PER_SHARD, BATCH, EPOCHS = 100, 256, 512, 10
-SAMPLES = SHARDS * PER_SHARD
+SAMPLES, BATCH, EPOCHS = 25_600, 512, 10
 
 
 def main() -> None:
-    """Print the table."""
-    plan = Plan([DatasetShape("0" * 64, (PER_SHARD,) * SHARDS)], seed=0)
-    ours = np.array([plan.at(position).sample for position in range(EPOCHS * SAMPLES)]).reshape(EPOCHS, SAMPLES)
+    """Print a table for each size of shards."""
     random = np.random.default_rng(0)
     full = np.array([random.permutation(SAMPLES) for _ in range(EPOCHS)])
-    print(f"{'':58} {'plan':>8} {'full':>8}")
-    for text, measure in {
-        "mean distance of a sample from its place in storage / N": _displacement,
-        "mean distance between a sample's places in two epochs / N": _wandering,
-        "correlation of the storage places of neighbours": _correlation,
-        "neighbours out of one shard": _neighbours,
-        "shards in a batch": _shards_in_batch,
-        "pairs of a batch that meet in one again next epoch": _reunions,
-    }.items():
-        print(f"{text:58} {measure(ours):8.4f} {measure(full):8.4f}")
+    for size in (42, 256, 300):
+        plan = Plan([DatasetShape("0" * 64, tuple(np.bincount(np.arange(SAMPLES) // size).tolist()))], seed=0)
+        ours = np.array([plan.at(position).sample for position in range(EPOCHS * SAMPLES)]).reshape(EPOCHS, SAMPLES)
+        measures: dict[str, Callable[[np.ndarray], float]] = {
+            "mean distance of a sample from its place in storage / N": _displacement,
+            "mean distance between a sample's places in two epochs / N": _wandering,
+            "correlation of the storage places of neighbours": _correlation,
+            "neighbours out of one shard": partial(_neighbours, size),
+            "shards in a batch": partial(_shards_in_batch, size),
+            "pairs of a batch that meet in one again next epoch": _reunions,
+        }
+        print(f"{f'shards of {size} samples':60} {'plan':>8} {'full':>8}")
+        for text, measure in measures.items():
+            print(f"  {text:58} {measure(ours):8.4f} {measure(full):8.4f}")
 
 
 def _displacement(epochs: np.ndarray) -> float:
@@ -44,12 +47,12 @@ def _correlation(epochs: np.ndarray) -> float:
     return float(np.mean([np.corrcoef(epoch[:-1], epoch[1:])[0, 1] for epoch in epochs]))
 
 
-def _neighbours(epochs: np.ndarray) -> float:
-    return float((np.diff(epochs // PER_SHARD, axis=1) == 0).mean())
+def _neighbours(size: int, epochs: np.ndarray) -> float:
+    return float((np.diff(epochs // size, axis=1) == 0).mean())
 
 
-def _shards_in_batch(epochs: np.ndarray) -> float:
-    batches = (epochs // PER_SHARD).reshape(-1, BATCH)
+def _shards_in_batch(size: int, epochs: np.ndarray) -> float:
+    batches = (epochs // size).reshape(-1, BATCH)
     return float(np.mean([len(np.unique(batch)) for batch in batches]))
 
 

@@ -5,6 +5,9 @@ wanted one. The files themselves carry the locks (``flock``, which the kernel re
 progress is ``<sha256>.part`` under an exclusive lock. Readers hold a shared lock on a copy, which keeps it from being
 evicted. A lock on the folder lets one download at a time look for room. Nothing has to be cleaned up after a crash, and
 nothing is in shared memory.
+
+``<sha256>.ranges`` is a sparse file with the ranges that this node has fetched. It counts with its full size. It needs no
+lock and no list of its ranges, because readers check every member against its checksum.
 """
 
 import contextlib
@@ -32,11 +35,13 @@ logger = logging.getLogger(__name__)
 
 _CHUNK = 8 << 20
 _ATTEMPTS = 2
-_COPY = re.compile(r"[0-9a-f]{64}(\.part)?")
-_PART = ".part"
+_COPY = re.compile(r"[0-9a-f]{64}(\.part|\.ranges)?")
+_PART, _RANGES = ".part", ".ranges"
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 _KEPT_FREE = 10 << 30
 """So much of the disk stays free for others (of a small disk, a tenth), as far as evicting copies can achieve that."""
+_UNCOUNTED_SHARE, _MOST_UNCOUNTED = 1 / 64, 16 << 20
+"""A process fills so much of the free room before it counts the files again. There may be an index for each of 10⁵ tars."""
 _LOOK_S = 0.05
 _PATIENCE_S = 10.0
 """How long to wait for room that only readers take. They have a copy open for milliseconds."""
@@ -57,6 +62,9 @@ class ShardCache:
     open exceed the limit, or a single file does, the cache grows beyond it and warns once. Several processes and threads may
     use a folder at the same time; it should be on a local disk. Pickling keeps only the settings.
     """
+
+    _uncounted = 0
+    """The bytes that this process may still add without counting."""
 
     def __init__(self, folder: Path | str, max_bytes: int) -> None:
         self.folder = Path(folder).absolute()
@@ -82,6 +90,34 @@ class ShardCache:
     def discard(self, sha256: str) -> None:
         """Remove a damaged copy. Processes that have it open continue to read the damaged one."""
         (self.folder / sha256).unlink(missing_ok=True)
+
+    def _read_kept(self, sha256: str, start: int, nbytes: int) -> bytes:
+        """What :meth:`_keep` has written there. Anything else is zeros or missing, so the caller must check it."""
+        try:
+            with (self.folder / (sha256 + _RANGES)).open("rb", buffering=0) as copy:
+                os.utime(copy.fileno())
+                return os.pread(copy.fileno(), nbytes, start)
+        except OSError:
+            return b""
+
+    def _keep(self, sha256: str, size: int, start: int, data: bytes) -> None:
+        """Keep a range of a file of ``size`` bytes, if there is room. Raises ``OSError``."""
+        descriptor = os.open(self.folder / (sha256 + _RANGES), os.O_RDWR | os.O_CREAT, 0o644)
+        try:
+            if os.fstat(descriptor).st_size != size:
+                with self._alone():
+                    if self._make_room(descriptor, size)[0] > 0:
+                        return
+                    os.ftruncate(descriptor, size)
+            if len(data) <= self._free_bytes():
+                os.pwrite(descriptor, data, start)
+        finally:
+            os.close(descriptor)
+
+    def _free_bytes(self) -> int:
+        """How much of the disk the cache may still take."""
+        disk = shutil.disk_usage(self.folder)
+        return disk.free - min(disk.total // 10, _KEPT_FREE)
 
     def _open_copy(self, sha256: str) -> int | None:
         try:
@@ -198,28 +234,31 @@ class ShardCache:
         ``descriptor`` is the file that needs them. Returns how many bytes it still exceeds the limit by, and the suffixes of
         files in use: that of a download, or none of a copy that is being read.
         """
+        if 0 < nbytes <= min(self._uncounted, self._free_bytes()):
+            self._uncounted -= nbytes
+            return 0, set()
         own = os.fstat(descriptor)
         found = {}  # by inode, because a file that is being renamed may be listed under both names
         for path in filter(_is_ours, self.folder.iterdir()):
             for place in (path, path.with_name(path.name.removesuffix(_PART))):
                 with contextlib.suppress(FileNotFoundError):  # renamed since it was listed, or removed
                     status = place.stat()
-                    found[status.st_ino] = (status.st_mtime_ns, status.st_size, place)
+                    found[status.st_ino] = (status.st_mtime_ns, status.st_size, place, status.st_blocks * 512)
                     break
         found.pop(own.st_ino, None)
         files = [*found.values()]
-        excess = sum(size for _, size, _ in files) + nbytes - self.max_bytes
-        disk = shutil.disk_usage(self.folder)
-        lacking = nbytes - own.st_size + min(disk.total // 10, _KEPT_FREE) - disk.free
+        excess = sum(size for _, size, _, _ in files) + nbytes - self.max_bytes
+        lacking = nbytes - own.st_size - self._free_bytes()
         in_use = set()
-        for _, size, path in sorted(files):
+        for _, size, path, on_disk in sorted(files):
             if max(excess, lacking) <= 0:
                 break
             if _evict(path):
                 excess -= size
-                lacking -= size
+                lacking -= on_disk if path.suffix == _RANGES else size
             elif size:
                 in_use.add(path.suffix)
+        self._uncounted = min(int(-excess * _UNCOUNTED_SHARE), _MOST_UNCOUNTED)
         return excess, in_use
 
     @contextmanager

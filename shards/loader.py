@@ -36,13 +36,17 @@ from faceloom.shards.reader import ShardedDataset
 
 _MOST_AHEAD = 32
 _MOST_REPLACEMENTS = 100
+_WAITING_THREADS = 4
+"""For each of ``threads``, if they mostly wait for a remote storage."""
 
 
 def resume(state: Mapping[str, Any], plan: Plan) -> int:
     """The number of positions that the run of ``state`` (:meth:`Loader.state`) had consumed, if ``plan`` continues it.
 
-    Raises :class:`UserError` if it does not, because of other datasets, other weights or another seed.
+    ``plan`` gets the windows that the run began with, so give this very object to the :class:`Loader`. Raises
+    :class:`UserError` if it does not continue the run, because of other datasets, other weights or another seed.
     """
+    plan._follow(state["digest"])
     changed = (
         ", because other datasets are given, or clips were added, left out or taken down (after a review, give the state to "
         "ShardedDataset as `resuming`)"
@@ -66,6 +70,7 @@ class Loader:
 
     The loader starts after the first ``consumed`` positions. ``threads`` read ahead as many batches as fit into
     ``prefetch_mib``, but at least 1 and at most 32. Batches come in order. So does the first error, which ends the loader.
+    A remote dataset gets four times as many threads.
 
     A damaged sample is replaced by the plan's replacement for its position, whichever rank meets it. If the share of these
     exceeds ``max_damaged_share``, :class:`DamageError` is raised (see :class:`faceloom.shards._reading.faults.DamageLimit`).
@@ -108,6 +113,8 @@ class Loader:
             first = next(rank_positions(consumed, global_batch, rank, world))
             _prove_agreement(plan, first, global_batch, rank, world)
         self._pending: deque[_Pending] = deque()
+        if any(dataset._is_remote for dataset in datasets):
+            threads *= _WAITING_THREADS
         self._pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
@@ -203,11 +210,12 @@ class Loader:
     def _read(self, draw: Draw, batch: dict[str, Any], rows: Mapping[str, npt.NDArray[np.uint8]], row: int) -> None:
         dataset = self._datasets[draw.dataset]
         batch["__key__"][row] = dataset.key(draw.sample)
-        for name in dataset.fields:
-            if name in rows:
-                dataset.read_into(draw.sample, name, rows[name][row])
-            else:
-                batch[name][row] = dataset.read_file(draw.sample, name)
+        with dataset._fetching(draw.sample):
+            for name in dataset.fields:
+                if name in rows:
+                    dataset.read_into(draw.sample, name, rows[name][row])
+                else:
+                    batch[name][row] = dataset.read_file(draw.sample, name)
 
 
 @dataclass(frozen=True)

@@ -5,9 +5,10 @@ consumed p positions continues at p without replaying or remembering anything. A
 plan: its digest, the seed and the number of consumed positions.
 
 **One dataset.** An epoch is a run of ``len(dataset)`` positions that has every sample exactly once. The shards that are
-not empty are permuted with the key (seed, epoch, digest). Each ``WINDOW_SHARDS`` consecutive shards in that order are a
-window, and the samples of a window are permuted among themselves. So a reader has only the files of one window open, or of
-two while it goes from one to the next. No two epochs, seeds or datasets have the same order.
+not empty are permuted with the key (seed, epoch, digest). Consecutive shards in that order are a window: ``WINDOW_SHARDS``
+of them, or as many as have 4 096 samples on average, if that is more. The samples of a window are permuted among
+themselves. So a reader needs only the indexes of one window, or of two while it goes from one to the next. No two epochs,
+seeds or datasets have the same order.
 
 **Several datasets.** Positions come in periods of ``PERIOD``. Each dataset has a quota in every period: its share of the
 weights, rounded by largest remainder. The slots of a period are dealt to the datasets with the key (seed, period). Each
@@ -23,10 +24,10 @@ a permutation of all 25 600 samples. On average, a sample is 0.333 (0.333) of th
 0.337 (0.333) from its place in the epoch before. The storage places of neighbours correlate by 0.04 (0.00), and 7 % (1 %)
 of neighbours are from the same shard. A batch of 512 is drawn from 16 (99) shards. 2.7 % (2.0 %) of its pairs meet again
 in a batch of the next epoch. If neighbouring shards have the same people, run ``faceloom shards repack --shuffle`` once to
-make up for the difference.
+make up for the difference. With shards of 42 or 300 samples, 2.1 % or 2.6 % of the pairs meet again.
 
-The order never changes. It depends on the raw stream of numpy's Philox, which numpy guarantees (unlike the methods of its
-``Generator``), on a stable sort, and on blake2b. Tests pin it.
+The order of a digest never changes. It depends on the raw stream of numpy's Philox, which numpy guarantees (unlike the
+methods of its ``Generator``), on a stable sort, and on blake2b. Tests pin it.
 """
 
 import hashlib
@@ -46,6 +47,7 @@ WINDOW_SHARDS = 16
 PERIOD = 4096
 
 _VERSION = 1  # of the order; it changes the digest, so that no run resumes in another order than it began in
+_WINDOW_SAMPLES = 4096
 _EPOCHS_KEPT = 2
 _WINDOWS_KEPT = 4  # a reader that prefetches is in two windows at a time
 
@@ -74,18 +76,28 @@ class Draw(NamedTuple):
 class Plan:
     """The sequence of samples described above. Several threads may use it. Its pickle has a few bytes per shard.
 
+    With ``fixed_windows``, a window has ``WINDOW_SHARDS`` shards however small they are, as in earlier versions.
+    :func:`faceloom.shards.loader.resume` sets this as the run had it.
+
     Raises :class:`UserError` for a dataset without samples, and for a weight that is not positive or too small for a slot.
     """
 
-    def __init__(self, datasets: Sequence[DatasetShape], seed: int) -> None:
+    def __init__(self, datasets: Sequence[DatasetShape], seed: int, fixed_windows: bool = False) -> None:
         self.datasets = tuple(datasets)
         self.seed = seed
-        self._orders = [_Order(shape, seed) for shape in self.datasets]
+        self._fixed_windows = fixed_windows
+        self._orders = [_Order(shape, seed, fixed_windows) for shape in self.datasets]
         self._quotas = _quotas(self.datasets)
         self._slots = lru_cache(maxsize=_EPOCHS_KEPT)(self._deal_slots)
 
-    def __reduce__(self) -> tuple[type["Plan"], tuple[tuple[DatasetShape, ...], int]]:
-        return Plan, (self.datasets, self.seed)
+    def __reduce__(self) -> tuple[type["Plan"], tuple[tuple[DatasetShape, ...], int, bool]]:
+        return Plan, (self.datasets, self.seed, self._fixed_windows)
+
+    def _follow(self, digest: str | None) -> None:
+        """Take the other kind of windows if the run with this ``digest`` began with them."""
+        other = Plan(self.datasets, self.seed, not self._fixed_windows)
+        if other.digest == digest:
+            self._fixed_windows, self._orders = other._fixed_windows, other._orders
 
     @property
     def digest(self) -> str:
@@ -94,7 +106,8 @@ class Plan:
             [shape.digest, [int(size) for size in shape.shard_sizes], quota]
             for shape, quota in zip(self.datasets, self._quotas, strict=True)
         ]
-        text = json.dumps([_VERSION, WINDOW_SHARDS, PERIOD, parts])
+        widths = [order.width for order in self._orders]
+        text = json.dumps([_VERSION, WINDOW_SHARDS if set(widths) == {WINDOW_SHARDS} else widths, PERIOD, parts])
         return hashlib.sha256(text.encode()).hexdigest()
 
     def at(self, position: int) -> Draw:
@@ -163,7 +176,7 @@ def _runs(consumed: int, global_batch: int, rank: int, share: int) -> Iterator[r
 class _Order:
     """The epochs of one dataset. Results are cached for nearby accesses."""
 
-    def __init__(self, shape: DatasetShape, seed: int) -> None:
+    def __init__(self, shape: DatasetShape, seed: int, fixed_windows: bool) -> None:
         sizes = np.array(shape.shard_sizes, np.int64)
         if not sizes.sum():
             raise UserError(f"the dataset {shape.digest[:12]} has no samples to train on; leave it out")
@@ -171,6 +184,9 @@ class _Order:
         self._sizes = sizes
         self._starts = np.cumsum(sizes) - sizes
         self._total = int(sizes.sum())
+        enough = min(-(-_WINDOW_SAMPLES * len(self._shards) // self._total), len(self._shards))
+        self.width = WINDOW_SHARDS if fixed_windows else max(WINDOW_SHARDS, enough)
+        """The shards in a window."""
         self._key = (seed, shape.digest)
         self._epoch = lru_cache(maxsize=_EPOCHS_KEPT)(self._order_shards)
         self._window = lru_cache(maxsize=_WINDOWS_KEPT)(self._order_samples)
@@ -189,12 +205,12 @@ class _Order:
     def _order_shards(self, epoch: int) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
         """The shards of an epoch in order, and where in the epoch each window ends."""
         shards = self._shards[permutation(len(self._shards), "shards", *self._key, epoch)]
-        per_window = np.add.reduceat(self._sizes[shards], np.arange(0, len(shards), WINDOW_SHARDS))
+        per_window = np.add.reduceat(self._sizes[shards], np.arange(0, len(shards), self.width))
         return shards, np.cumsum(per_window)
 
     def _order_samples(self, epoch: int, window: int) -> npt.NDArray[np.int64]:
         """The sample numbers of a window in order."""
-        shards = self._epoch(epoch)[0][window * WINDOW_SHARDS : (window + 1) * WINDOW_SHARDS]
+        shards = self._epoch(epoch)[0][window * self.width : (window + 1) * self.width]
         samples = np.concatenate([self._starts[shard] + np.arange(self._sizes[shard]) for shard in shards])
         return samples[permutation(len(samples), "samples", *self._key, epoch, window)]
 

@@ -2,7 +2,8 @@
 
 A shard is a plain tar, and its index says where each member is. One positioned read per field puts the numbers of an array
 in place (``preadv``; the header of the array's file goes to a scratch buffer). Fields that were not requested are not
-read. Every member is checked against its crc32c, and every index against the sha256 in the dataset's record.
+read. Every member is checked against its crc32c, and every index against the sha256 in the dataset's record. Of a
+remote tar, only the requested members are fetched.
 
 Files are read, not memory-mapped. For data that is used once, a mapping is no faster: 4.5 MB members on tmpfs take 0.8 to
 1.0 ms with a fresh mapping and 0.7 to 0.9 ms with ``preadv``. A mapping takes 0.3 to 0.45 ms if the pages have been
@@ -12,14 +13,16 @@ cut short, a mapping kills the process (SIGBUS), while a read just returns less.
 
 import bisect
 import contextlib
+import io
 import json
 import logging
 import os
 import threading
+import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from itertools import accumulate
 from pathlib import Path
 from typing import Any
@@ -33,6 +36,8 @@ from faceloom.errors import UserError
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.join import FieldName, Join, shared_keys
+from faceloom.shards._reading.ranges import Member, coalesce, map_ahead
+from faceloom.shards._reading.remote_tar import RemoteTar
 from faceloom.shards._reading.rows import FieldRows
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.index import DamageError
@@ -42,9 +47,11 @@ from faceloom.shards.schema import FIELDS, FLOW_LAYER, TOKENS_LAYER
 logger = logging.getLogger(__name__)
 
 OPEN_SHARDS = 64
-"""How many shards a dataset keeps open: two windows of a plan, and some more."""
+"""How many shards a dataset keeps open. A process may be allowed only 1 024 descriptors."""
 
-_OPENING_LOCKS = 16
+_KNOWN_SHARDS = 512
+"""Of how many shards it keeps the index: two windows of a plan, even if a shard has only 16 samples."""
+_OPENING_LOCKS = 64
 _AFTER_FORK = threading.Lock()
 os.register_at_fork(after_in_child=_AFTER_FORK._at_fork_reinit)  # type: ignore[attr-defined]
 _NAMED = 20
@@ -148,6 +155,10 @@ class ShardedDataset:
         by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
         return skipped.stored(self._join.base, by_part) if by_part else {}
 
+    @property
+    def _is_remote(self) -> bool:
+        return self._join.files.cache is not None
+
     def __len__(self) -> int:
         return self._ends[-1] if self._ends else 0
 
@@ -158,13 +169,14 @@ class ShardedDataset:
         Raises ``IndexError``, and :class:`DamageError` that names file and member if any byte is not as it was written.
         """
         sample: dict[str, Any] = {"__key__": self.key(i)}
-        for field in self._fields:
-            shape = self.shape(i, field)
-            if shape is None:
-                sample[field] = self.read_file(i, field)
-            else:
-                sample[field] = torch.empty(shape, dtype=self.arrays[field][0])
-                self.read_into(i, field, sample[field])
+        with self._fetching(i):
+            for field in self._fields:
+                shape = self.shape(i, field)
+                if shape is None:
+                    sample[field] = self.read_file(i, field)
+                else:
+                    sample[field] = torch.empty(shape, dtype=self.arrays[field][0])
+                    self.read_into(i, field, sample[field])
         return sample
 
     def key(self, i: int) -> str:
@@ -199,34 +211,42 @@ class ShardedDataset:
         return json.loads(data) if field.endswith(".json") else data
 
     def _read(self, i: int, field: str, target: npt.NDArray[np.uint8] | None) -> npt.NDArray[np.uint8]:
-        while True:
-            shard, row = self._locate(i)
-            try:
-                return shard.fields[field].read(row, target)
-            except FetchError as error:  # fetching it again would not help
-                with self._lock:
-                    self._damaged[shard.number] = str(error)
-                    self._shards.pop(shard.number, None)
-                raise
-            except DamageError:
-                if not self._refetch(shard, field):
-                    raise
+        shard, row = self._locate(i)
+        if not self._is_remote:
+            return shard.fields[field].read(row, target, partial(_fill, shard.local[self._names[field].layer]()))
+        fetched = self._fetched.get((threading.get_ident(), i)) or self._fetch(i, [field])
+        return shard.fields[field].read(row, target, lambda buffers, _: _copy(fetched[field], buffers))
 
-    def _refetch(self, shard: "_OpenShard", field: str) -> bool:
-        """Whether damaged data is worth reading again: a tar from the cache is fetched again, once."""
-        cache = self._join.files.cache
-        if cache is None:
-            return False
-        sha256 = self._join.parts[shard.number].files[self._names[field].layer].sha256
-        with self._lock:
-            current = self._shards.get(shard.number)
-            if sha256 in self._refetched:
-                return current is not shard  # another thread has fetched it again meanwhile
-            self._refetched.add(sha256)
-            if current is shard:
-                del self._shards[shard.number]
-            cache.discard(sha256)
-        return True
+    @contextlib.contextmanager
+    def _fetching(self, i: int) -> Iterator[None]:
+        """For a thread that reads all fields of sample ``i`` in the block: remote ones are fetched together."""
+        key = (threading.get_ident(), i)
+        if self._is_remote:
+            self._fetched[key] = self._fetch(i, self._names)
+        try:
+            yield
+        finally:
+            self._fetched.pop(key, None)
+
+    def _fetch(self, i: int, fields: Collection[str]) -> dict[str, bytes]:
+        """The members of a remote sample. Neighbours share a request, and all requests are sent at once."""
+        shard, row = self._locate(i)
+        places = {field: (self._names[field].layer, shard.fields[field].member(row)) for field in fields}
+        runs = [
+            (layer, run)
+            for layer in shard.remote
+            for run in coalesce(member for its_layer, member in places.values() if its_layer == layer)
+        ]
+        found: dict[str, dict[Member, bytes]] = {layer: {} for layer in shard.remote}
+        try:
+            answers = map_ahead(lambda each: shard.remote[each[0]].fetch(each[1]), runs)
+            for (layer, _), members in zip(runs, answers, strict=True):
+                found[layer] |= members
+        except FetchError as error:  # fetching it again would not help
+            with self._lock:
+                self._damaged[shard.number] = str(error)
+            raise
+        return {field: found[layer][member] for field, (layer, member) in places.items()}
 
     def _locate(self, i: int) -> tuple["_OpenShard", int]:
         """The shard of sample ``i``, open, and the sample's row in it."""
@@ -260,7 +280,7 @@ class ShardedDataset:
                 raise
             with self._lock:
                 self._shards[number] = shard
-                if len(self._shards) > OPEN_SHARDS:
+                if len(self._shards) > _KNOWN_SHARDS:
                     self._shards.popitem(last=False)
             return shard
 
@@ -268,20 +288,26 @@ class ShardedDataset:
         part = self._join.parts[number]
         wanted = {layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files}
         rows = {layer: self._join.rows(file, wanted[layer]) for layer, file in part.files.items()}
-        keys = tuple(key for key in shared_keys(list(rows.values())) if key not in part.skipped)
+        keys = part.keep_wanted(shared_keys(list(rows.values())))
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
             raise DamageError(f"{names}: these do not have the same clips, although the dataset's records say so")
-        files, tars = self._join.files, {}
-        for layer, file in part.files.items():
-            name, opened = files.name(file.file), partial(files.open, file.file, file.sha256)
-            tars[layer] = _Tar(name, opened()) if files.cache is None else _CachedTar(name, opened)
+        files = self._join.files
+        tars = {layer: files.name(file.file) for layer, file in part.files.items()}
         places = {layer: _places(keys, rows[layer].keys) for layer in part.files}
         fields = {
             field: _OpenField(tars[name.layer], rows[name.layer].fields[name.field], keys, places[name.layer])
             for field, name in self._names.items()
         }
-        return _OpenShard(number, keys, fields)
+        shard = _OpenShard(number, keys, fields, {}, {})
+        for layer, file in part.files.items():
+            if files.cache is None:
+                shard.local[layer] = partial(self._open_tar, file.file, file.sha256)
+                shard.local[layer]()  # a missing tar makes the whole shard damaged
+            else:
+                # A cache that is too small would evict each sample before the next epoch comes to it.
+                shard.remote[layer] = RemoteTar(files, files.cache, file, keep=self._nbytes <= files.cache.max_bytes)
+        return shard
 
     def _report_excluded(self) -> None:
         names = []
@@ -325,7 +351,9 @@ class ShardedDataset:
         self._opening = [threading.Lock() for _ in range(_OPENING_LOCKS)]
         self._shards: OrderedDict[int, _OpenShard] = OrderedDict()
         self._damaged: dict[int, str] = {}
-        self._refetched: set[str] = set()
+        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_Tar, self._join.files))
+        self._nbytes = sum(self.shard_bytes)
+        self._fetched: dict[tuple[int, int], dict[str, bytes]] = {}  # by thread and sample
         # This must come last: from here on, other threads take the locks above for this process's own.
         self._process = os.getpid()
 
@@ -350,34 +378,16 @@ def _resolve(field: str, files: DatasetFiles, ignore: Collection[str]) -> FieldN
 class _Tar:
     """An open tar. It is closed with its last reference, so never while a thread is reading it."""
 
-    def __init__(self, name: str, descriptor: int) -> None:
-        self.name = name
-        self.descriptor = descriptor
-
-    def open(self) -> "_Tar":
-        return self
-
-    def __del__(self, close: Callable[[int], None] = os.close) -> None:  # at exit, the name os may be gone
-        close(self.descriptor)
-
-
-@dataclass(frozen=True)
-class _CachedTar:
-    """A tar behind a cache. It is open only while it is read, because the cache can evict no copy that is open."""
-
-    name: str
-    descriptor: Callable[[], int]
-
-    def open(self) -> _Tar:
-        """The copy, which is fetched if it is not in the cache."""
-        return _Tar(self.name, self.descriptor())
+    def __init__(self, files: DatasetFiles, file: str, sha256: str) -> None:
+        self.descriptor = files.open(file, sha256)
+        weakref.finalize(self, os.close, self.descriptor).atexit = False
 
 
 @dataclass(frozen=True)
 class _OpenField:
     """One field of an open shard. ``keys`` are the clip ids of the samples, ``places`` their rows in the tar's index."""
 
-    tar: _Tar | _CachedTar
+    tar: str
     rows: FieldRows
     keys: tuple[str, ...]
     places: npt.NDArray[np.int64]
@@ -386,38 +396,46 @@ class _OpenField:
         """The shape of the array of a sample of this shard."""
         return self.rows.array_shape(self.places[sample])
 
-    def read(self, sample: int, target: npt.NDArray[np.uint8] | None) -> npt.NDArray[np.uint8]:
-        """Read a member. Of an array, only the numbers are returned, in ``target``; other files are returned whole."""
+    def member(self, sample: int) -> Member:
+        """Where the field of a sample of this shard is."""
+        place = self.places[sample]
+        return Member(int(self.rows.offset[place]), int(self.rows.nbytes[place]), int(self.rows.crc32c[place]))
+
+    def read(
+        self, sample: int, target: npt.NDArray[np.uint8] | None, fill: Callable[[list[memoryview], int], int]
+    ) -> npt.NDArray[np.uint8]:
+        """Read a member with ``fill``. Of an array, only the numbers are returned, in ``target``; other files whole."""
         place = self.places[sample]
         nbytes, member = int(self.rows.nbytes[place]), f"{self.keys[sample]}.{self.rows.name}"
         if target is None:
             target = np.empty(nbytes, np.uint8)
         elif target.nbytes != self.rows.array_bytes(place):
             raise UserError(
-                f"{self.tar.name}: {member} has the shape {self.shape(sample)} and {self.rows.array_bytes(place)} "
+                f"{self.tar}: {member} has the shape {self.shape(sample)} and {self.rows.array_bytes(place)} "
                 f"bytes, but {target.nbytes} bytes are expected: samples of one batch must have equal shapes"
             )
         header = np.empty(nbytes - target.nbytes, np.uint8)
-        tar = self.tar.open()
         try:
-            got = _fill(tar.descriptor, [header.data, target.data], int(self.rows.offset[place]))
+            got = fill([header.data, target.data], int(self.rows.offset[place]))
         except OSError as error:
-            raise DamageError(f"{self.tar.name}: {member} cannot be read: {error.strerror}") from error
+            raise DamageError(f"{self.tar}: {member} cannot be read: {error.strerror}") from error
         if got != nbytes:
-            raise DamageError(f"{self.tar.name}: {member} is cut short: {got} of {nbytes} bytes")
+            raise DamageError(f"{self.tar}: {member} is cut short: {got} of {nbytes} bytes")
         # This holds the interpreter's lock, but runs at 23 GB/s: 0.3 ms for a sample of 6.4 MB.
         if google_crc32c.extend(google_crc32c.value(header), target) != self.rows.crc32c[place]:
-            raise DamageError(f"{self.tar.name}: {member} is damaged: its crc32c differs from the index")
+            raise DamageError(f"{self.tar}: {member} is damaged: its crc32c differs from the index")
         return target
 
 
 @dataclass(frozen=True)
 class _OpenShard:
-    """A shard with open tars: the clip ids of its samples, and its fields by the names under which they were requested."""
+    """The clip ids of a shard's samples, its fields by the names under which they were requested, and its tars by layer."""
 
     number: int
     keys: tuple[str, ...]
     fields: Mapping[str, _OpenField]
+    local: dict[str, Callable[[], _Tar]]
+    remote: dict[str, RemoteTar]
 
 
 def _places(keys: tuple[str, ...], of_tar: tuple[str, ...]) -> npt.NDArray[np.int64]:
@@ -428,10 +446,15 @@ def _places(keys: tuple[str, ...], of_tar: tuple[str, ...]) -> npt.NDArray[np.in
     return np.array([place[key] for key in keys], np.int64)
 
 
-def _fill(descriptor: int, buffers: list[memoryview], offset: int) -> int:
+def _copy(data: bytes, buffers: list[memoryview]) -> int:
+    """Like :func:`_fill`, from ``data``."""
+    return sum(map(io.BytesIO(data).readinto, buffers))
+
+
+def _fill(tar: _Tar, buffers: list[memoryview], offset: int) -> int:
     """Fill ``buffers`` one after the other, reading from ``offset`` on; returns the number of bytes read."""
     done = 0
-    while buffers and (got := os.preadv(descriptor, buffers, offset + done)):
+    while buffers and (got := os.preadv(tar.descriptor, buffers, offset + done)):
         done += got
         while buffers and got >= buffers[0].nbytes:
             got -= buffers.pop(0).nbytes

@@ -162,14 +162,14 @@ class DataConfig(Section):
     """Make the latent cells this many times as wide and high, for machines without a GPU. Works only with the codec
     ``pixels``. The 60×90 cells become 20×30, 12×18 or 4×6."""
     threads: int = Field(2, ge=1)
-    """Threads that read samples, per rank. One more thread prepares the batches."""
+    """Threads that read samples, per rank; four times as many for remote datasets. One more prepares the batches."""
     prefetch_mib: int = Field(512, ge=1)
     """Memory for samples that are read ahead, per rank."""
     cache: str | None = None
-    """Folder on a disk of each node for copies of the shards of remote datasets. All ranks of the node share it. By
+    """Folder on a disk of each node for what it has fetched of remote datasets. All ranks of the node share it. By
     default ``faceloom-<user id>/shards`` in the system's folder for temporary files (``TMPDIR``)."""
     cache_mib: int = Field(CACHE_MIB, ge=1)
-    """Size in MiB that this folder may reach. The copies that were used least recently make room for new ones."""
+    """Size in MiB that this folder may reach. Samples are kept for later epochs if all tars of their dataset would fit."""
     max_damaged_share: float = Field(0.001, ge=0, le=1)
     """A damaged sample is logged and replaced by another. If more than this share of the samples is damaged, the run ends."""
 

@@ -19,7 +19,7 @@ import torch.distributed as dist
 
 from faceloom.errors import UserError
 from faceloom.host.device import gpu_fault
-from faceloom.shards._format.storage import remove_folder
+from faceloom.shards._format.storage import file_names, remove_folder
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
@@ -45,7 +45,7 @@ from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.ranks.stop import Stop
 from faceloom.training.release_drawings import drawings_note
 from faceloom.training.report import Reporter
-from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, claim
+from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, RECORD, claim, read_record
 from faceloom.training.stage import Stage, check_patterns
 from faceloom.training.uploads import growing_files
 from faceloom.training.validation import Validation
@@ -85,6 +85,7 @@ class _Run:
         self._world = world
         # One rank decides, since a reviewer may drop a clip while the ranks start.
         self._left_out = _on_first_rank(world, partial(LeftOut.of, job))
+        self._begun = _on_first_rank(world, partial(_find_begun_order, job))
         self._base = find_base(job.config) if job.config.lora.rank else None
         data = self._check_stages()
         self._config = job.config.model_copy(update={"data": data.recipe.data})
@@ -290,7 +291,9 @@ class _Run:
             landmark_dropout=stage.landmark_dropout,
             seed=config.seed,
         )
-        return TrainingData(self._job.data, recipe, self._left_out.data)
+        data = TrainingData(self._job.data, recipe, self._left_out.data)
+        data.plan._follow(self._begun)
+        return data
 
     def _record(self) -> dict[str, Any]:
         """The record that :func:`faceloom.training.run_folder.claim` takes."""
@@ -316,6 +319,13 @@ def _flops(model: PortraitModel, grid: tuple[int, int], guided: bool) -> Flops:
     shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
     layers, tokens = len(model.transformer.transformer_blocks), model.transformer.config.max_text_seq_length
     return count_flops(shapes, layers, grid, model.latent_shape[0], guider, tokens)
+
+
+def _find_begun_order(job: Job) -> str | None:
+    """The digest of the plan of the run that ``job`` resumes, if there is one."""
+    if not job.resume or RECORD not in file_names(job.out):
+        return None
+    return str(read_record(job.out)["deciding"].get("samples"))
 
 
 def _data_state(data: TrainingData, position: Position) -> dict[str, Any]:

@@ -1,18 +1,26 @@
 """Sets up the resumable :class:`Loader` for a table of samples."""
 
-from collections.abc import Mapping, Sequence
+import hashlib
+import os
+import threading
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 from faceloom._opening.ranks import find_rank
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import IN_META, SampleTable, Scope
 from faceloom.shards._format.left_out import group_by_part
 from faceloom.shards._reading import skipped
-from faceloom.shards.cache import ShardCache, shared_cache
+from faceloom.shards.cache import FetchError, ShardCache, shared_cache
+from faceloom.shards.dataset import ledger_path
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.shards.reader import OPEN_SHARDS, ShardedDataset
+from faceloom.shards.reader import _KNOWN_SHARDS, ShardedDataset
 from faceloom.storage.location import is_remote
 
 
@@ -35,6 +43,29 @@ def make_loader(
     return Loader([dataset], plan, global_batch, rank=rank, world=world, consumed=consumed, **options)
 
 
+class _CachedTable(SampleTable):
+    """Every rank needs the ledger of nearly every shard, so a node fetches each fragment once."""
+
+    def __init__(self, table: SampleTable, cache: ShardCache) -> None:
+        vars(self).update(vars(table))
+        self._cache = cache
+
+    def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+        for part in parts:
+            data, sha256 = b"", self.record.ledger[part]
+            with (
+                suppress(FetchError),
+                os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as copy,
+            ):
+                data = copy.read()
+            if hashlib.sha256(data).hexdigest() == sha256:
+                rows = pq.ParquetFile(pa.BufferReader(data)).read(columns=columns, use_threads=False)
+                yield rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
+            else:  # the copy is damaged, or a takedown has changed the fragment
+                self._cache.discard(sha256)
+                yield from super()._read_ledger(columns, [part])
+
+
 class _LabelledDataset(ShardedDataset):
     """Its ``meta.json`` has each sample's caption and person."""
 
@@ -42,8 +73,10 @@ class _LabelledDataset(ShardedDataset):
         self, table: SampleTable, fields: Sequence[str], cache: ShardCache | None, begun: Mapping[str, Any]
     ) -> None:
         super().__init__(str(table.root), fields, cache=cache, resuming=begun)
+        table = table if cache is None else _CachedTable(table, cache)
+        self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
 
-        @lru_cache(maxsize=OPEN_SHARDS)
+        @lru_cache(maxsize=_KNOWN_SHARDS)
         def read_labels(part: int) -> dict[str, dict[str, Any]]:
             return {row.pop("clip_id"): row for row in table.read(["clip_id", *IN_META], "stored", [part]).to_pylist()}
 
@@ -54,7 +87,8 @@ class _LabelledDataset(ShardedDataset):
         if field != "meta.json":
             return value
         shard, row = self._locate(i)
-        labels = self._read_labels(self._join.parts[shard.number].base.part).get(shard.keys[row])
+        with self._labelling:
+            labels = self._read_labels(self._join.parts[shard.number].base.part).get(shard.keys[row])
         if labels is None:
             raise UserError(
                 f"{shard.keys[row]} was taken down; run `faceloom takedown {self.root}`, and start a new run"

@@ -2,30 +2,30 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from random import Random
 from typing import Any, NamedTuple
 
-import google_crc32c
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._opening.notebook import Sample
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import IN_META, SampleTable, Scope
+from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.storage import read_range
 from faceloom.shards._format.stored_layer import check_sha256
 from faceloom.shards._reading.join import FieldName
+from faceloom.shards._reading.ranges import Member, coalesce, map_ahead, read_run
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path
 from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, added_layer_of, amended_meta, unfinished
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_LAYER, encode_field
+from faceloom.storage.location import is_remote
 
 _META, _FLOW_META = "meta.json", "flow.json"
-_PARTS_AT_ONCE = 32
-_GAP_BYTES = 64 << 10
-"""Fields that are closer than this are read in one request."""
 
 
 class Span(NamedTuple):
@@ -48,9 +48,9 @@ class Selection:
         self.root, self._table, self._scope, self._ids = table.root, table, scope, ids
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
         self.sizes = Counter({file.part: file.samples for file in record.shards})
-        self.sizes -= Counter(table.left_out(scope)["part"].to_pylist())
+        self.sizes -= _count_parts(table.left_out(scope))
         if ids is not None:
-            self.sizes = Counter(self._rows(["clip_id", "part"])["part"].to_pylist())
+            self.sizes = _count_parts(self._rows(["clip_id", "part"]))
         self._files = {BASE_LAYER: {file.part: file for file in record.shards}}
         self._fields = self._resolve(fields) if self.sizes else {}
         for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
@@ -75,22 +75,24 @@ class Selection:
 
         Raises :class:`DamageError` if a byte is not as it was written.
         """
-        for at in range(0, len(spans), _PARTS_AT_ONCE):
-            some = spans[at : at + _PARTS_AT_ONCE]
-            table = self._rows(["clip_id", "part", *IN_META], [span.part for span in some])
-            for part, start, stop in some:
-                rows = table.filter(pc.field("part") == part).drop_columns("part")[start:stop].to_pylist()
-                if random is not None:
-                    random.shuffle(rows)
-                indexes = {layer: self._index(files[part]) for layer, files in self._files.items()}
-                for row in rows:
-                    key = row.pop("clip_id")
-                    if all(key in index for index in indexes.values()):
-                        yield self._sample(part, key, {layer: index[key] for layer, index in indexes.items()}, row)
+        reads = self._plan_reads(spans, random)
+        yield from map_ahead(lambda read: read(), reads) if is_remote(self.root) else (read() for read in reads)
+
+    def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[], Sample]]:
+        # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
+        for part, start, stop in spans:
+            rows = self._rows(["clip_id", *IN_META], [part])[start:stop].to_pylist()
+            if random is not None:
+                random.shuffle(rows)
+            indexes = {layer: self._index(files[part]) for layer, files in self._files.items()}
+            for row in rows:
+                key = row.pop("clip_id")
+                if all(key in index for index in indexes.values()):
+                    yield partial(self._sample, part, key, {layer: index[key] for layer, index in indexes.items()}, row)
 
     def _rows(self, columns: list[str], parts: Iterable[int] | None = None) -> pa.Table:
         rows = self._table.read(columns, self._scope, parts)
-        return rows if self._ids is None else rows.filter(pc.is_in(rows["clip_id"], self._ids))
+        return rows if self._ids is None else rows.filter(is_among(rows["clip_id"], self._ids))
 
     def _resolve(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Where each field is read from. The layers of ``faceloom add`` override the base."""
@@ -131,21 +133,19 @@ class Selection:
         return sample
 
     def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> Iterator[tuple[FieldName, bytes]]:
-        tar, runs = self.root / file.file, list[list[Entry]]()
-        for entry in entries:
-            if not runs or entry.offset - runs[-1][-1].offset - runs[-1][-1].nbytes > _GAP_BYTES:
-                runs.append([])
-            runs[-1].append(entry)
-        for run in runs:
-            start = run[0].offset
+        tar, members = self.root / file.file, {Member(each.offset, each.nbytes, each.crc32c): each for each in entries}
+        for run in coalesce(members):
             try:
-                data = read_range(tar, start, run[-1].offset + run[-1].nbytes - start)
+                found = read_run(partial(read_range, tar), run)
             except FileNotFoundError:
                 raise DamageError(f"{tar}: missing") from None
-            for entry in run:
-                member = data[entry.offset - start : entry.offset - start + entry.nbytes]
-                if google_crc32c.value(member) != entry.crc32c:
+            for member, data in found.items():
+                if not member.matches(data):
                     raise DamageError(
-                        f"{tar}: {entry.member} is damaged or cut short; run: faceloom verify {self.root}"
+                        f"{tar}: {members[member].member} is damaged or cut short; run: faceloom verify {self.root}"
                     )
-                yield FieldName(file.layer, entry.field), member
+                yield FieldName(file.layer, members[member].field), data
+
+
+def _count_parts(rows: pa.Table) -> Counter[int]:
+    return Counter({each["values"]: each["counts"] for each in pc.value_counts(rows["part"]).to_pylist()})

@@ -6,8 +6,9 @@ from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.sample_places import PLACES
 
-EXTRACTS = (LEDGER,)
+EXTRACTS = (LEDGER, PLACES)
 """What every reader needs. Later steps add their own."""
 
 

@@ -3,6 +3,7 @@
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 _SLICE = 65_536
 
@@ -23,6 +24,11 @@ class IdIndex:
         # With keys of another width, NumPy would convert the whole index.
         at = np.minimum(self._sorted.searchsorted(keys.astype(self._sorted.dtype)), len(self._sorted) - 1)
         return pa.array(self._order[at], pa.int64(), mask=self._sorted[at] != keys)
+
+
+def is_among(ids: pa.Array | pa.ChunkedArray, others: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+    """Like ``pyarrow.compute.is_in``, but quick also if there are far more ``others`` than ``ids``."""
+    return pc.is_in(ids, others.filter(pc.is_in(others, ids)) if len(others) > 2 * len(ids) else others)
 
 
 def _encode(ids: pa.Array | pa.ChunkedArray) -> npt.NDArray[np.bytes_]:

@@ -1,18 +1,20 @@
 """The samples that a dataset has, but that exports and training leave out, each with its reason.
 
-Nothing is stored for this. Readers get it from the table of samples.
+It is computed from the decisions and a few narrow tables, so it is never outdated. Readers get it from the table of samples.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
+from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.people import has_choice, read_people
-from faceloom.shards._format.places import fragments
-from faceloom.shards._format.tracks import track_of
-from faceloom.shards._format.verdicts import Verdicts, read_verdicts
+from faceloom.shards._format.sample_places import IDS, read_places
+from faceloom.shards._format.verdicts import find_dropped_and_kept
 from faceloom.shards._format.worse_copies import left_out, read_copies
 
 OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
@@ -43,11 +45,12 @@ def read_dropped(root: Path, parts: Sequence[int] | None = None) -> pa.Table:
 
     A fault in the picture is in the copies, too. So a copy takes the place of a dropped sample only if a reviewer keeps it.
     """
-    if not (verdicts := read_verdicts(root, parts)).drops:
+    drops, kept = find_dropped_and_kept(root, parts)
+    if not len(drops):
         return SCHEMA.empty_table()
-    dropped = _unwanted(_take(verdicts, verdicts.drops), DROPPED)
-    copies = _without(_without(_worse_copies(root), dropped), _take(verdicts, verdicts.kept))
-    copies = _without(copies, despite(copies, dropped["clip_id"].combine_chunks()))
+    dropped = _unwanted(drops, DROPPED)
+    copies = _without(_without(_worse_copies(root), dropped), kept)
+    copies = copies.filter(_is_replaced_by(copies, dropped["clip_id"]))
     return pa.concat_tables(
         [dropped, _unwanted(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_TOO, ""))]
     )
@@ -55,9 +58,13 @@ def read_dropped(root: Path, parts: Sequence[int] | None = None) -> pa.Table:
 
 def despite(rows: pa.Table, missing: pa.Array) -> pa.Table:
     """Those ``rows`` that are still left out if the samples ``missing`` cannot take their place."""
-    instead = rows["instead"].combine_chunks()
-    needed = pc.list_parent_indices(instead).filter(pc.is_in(pc.list_flatten(instead), missing))
-    return rows.filter(pc.invert(pc.is_in(pa.array(range(len(rows)), pa.int64()), needed)))
+    return rows.filter(~_is_replaced_by(rows, missing))
+
+
+def _is_replaced_by(rows: pa.Table, samples: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
+    instead, found = rows["instead"].combine_chunks(), np.zeros(len(rows), bool)
+    found[np.asarray(pc.list_parent_indices(instead).filter(is_among(pc.list_flatten(instead), samples)))] = True
+    return found
 
 
 def unwanted(rows: pa.Table) -> pa.Array:
@@ -77,10 +84,14 @@ def dropped_ids(rows: pa.Table) -> set[str]:
     return set(rows["clip_id"].filter(pc.equal(rows["reason"], DROPPED)).to_pylist())
 
 
-def group_by_part(rows: pa.Table) -> dict[int, frozenset[str]]:
-    """The clip ids of ``rows``, by part."""
-    parts = rows.group_by("part").aggregate([("clip_id", "list")])
-    return dict(zip(parts["part"].to_pylist(), map(frozenset, parts["clip_id_list"].to_pylist()), strict=True))
+def group_by_part(rows: pa.Table) -> dict[int, str]:
+    """The clip ids of ``rows`` by part, sorted and with spaces between them."""
+    ordered = (
+        rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
+    )
+    parts, starts = np.unique(np.asarray(ordered["part"]), return_index=True)
+    ids = pa.ListArray.from_arrays(np.append(starts, len(rows)), ordered["clip_id"].combine_chunks())
+    return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
 
 
 def count_reasons(rows: pa.Table) -> str:
@@ -96,9 +107,9 @@ def count_reasons(rows: pa.Table) -> str:
 def _not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
     """After a choice, a sample must be known to show a chosen person. One that was added since then is not."""
     people = read_people(root, ["track", "chosen"])
-    if not has_choice(people) or not (found := list(_samples(root, parts))):
+    if not has_choice(people):
         return SCHEMA.empty_table()
-    samples = pa.concat_tables(found)
+    samples = pa.concat_tables(read_places(root, parts, IDS))
     chosen = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
     return _unwanted(samples.filter(pc.invert(pc.is_in(samples["track"], chosen))), OTHER_PERSON)
 
@@ -109,23 +120,11 @@ def _worse_copies(root: Path) -> pa.Table:
     return pa.table([worse["clip_id"], worse["part"], reasons, worse["better_samples"]], schema=SCHEMA)
 
 
-def _take(verdicts: Verdicts, rows: Collection[int]) -> pa.Table:
-    return verdicts.samples.take(pa.array(sorted(rows), pa.int64()))
-
-
 def _without(rows: pa.Table, others: pa.Table) -> pa.Table:
-    return rows.filter(pc.invert(pc.is_in(rows["clip_id"], others["clip_id"].combine_chunks())))
+    return rows.filter(pc.invert(is_among(rows["clip_id"], others["clip_id"])))
 
 
 def _unwanted(samples: pa.Table, reason: str | pa.ChunkedArray) -> pa.Table:
     reasons = pa.repeat(reason, len(samples)) if isinstance(reason, str) else reason
     nobody = pa.nulls(len(samples), SCHEMA.field("instead").type)
     return pa.table([samples["clip_id"], samples["part"], reasons, nobody], schema=SCHEMA)
-
-
-def _samples(root: Path, parts: Sequence[int] | None) -> Iterator[pa.Table]:
-    """``clip_id``, ``part`` and ``track`` of the samples in each fragment of the ledger."""
-    for number, fragment in fragments(root, ["clip_id", "of_clip", "track", "outcome"], parts):
-        rows = fragment.filter(pc.equal(fragment["outcome"], "kept"))
-        part = pa.repeat(pa.scalar(number, pa.int32()), len(rows))
-        yield pa.table({"clip_id": rows["clip_id"].cast(pa.string()), "part": part, "track": track_of(rows)})

@@ -7,12 +7,15 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.shards._format.decisions import Decision, Place, in_force, read_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import SAMPLES, SLACK_S, Places, read_samples
 from faceloom.shards._format.reviewed_people import followed
+from faceloom.shards._format.sample_places import IDS, read_places
 
 OF_PEOPLE = ["dataset", "source_key", "t0_s", "t1_s", "face", "track", "person"]
 _MOST_OF = 0.5
@@ -44,6 +47,44 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:
         return Verdicts(SAMPLES.empty_table())
     people = read_people(root, OF_PEOPLE) if any(each.of == "person" for each in decisions) else None
     return Judge(read_samples(root, parts), people).verdicts(decisions)
+
+
+def find_dropped_and_kept(root: Path, parts: Sequence[int] | None) -> tuple[pa.Table, pa.Table]:
+    """The :data:`IDS` of the ``drops`` of :func:`read_verdicts`, and if anything was dropped, of its ``kept``.
+
+    Only the samples of sources that a decision names are judged one by one. All others share the fate of their person.
+    """
+    decisions = [
+        each for each in in_force(read_decisions(root)) if _is_about_samples(each) and each.action != "caption"
+    ]
+    if not any(each.action == "drop" for each in decisions):
+        return SAMPLES.empty_table().select(IDS), SAMPLES.empty_table().select(IDS)
+    sources = pa.array({place.source for each in decisions for place in each.places}, pa.string())
+    ids, in_sources = [], []
+    for table in read_places(root, parts):
+        is_named = pc.is_in(table["source_key"], sources)
+        ids.append(table.select(IDS).append_column("is_named", is_named))
+        in_sources.append(table.filter(is_named))
+    samples, named = pa.concat_tables(ids), pa.concat_tables(in_sources).combine_chunks()
+    is_dropped, lanes = np.zeros(len(samples), bool), None
+    if (of_people := [each for each in decisions if each.of == "person"]) and len(
+        people := read_people(root, OF_PEOPLE)
+    ):
+        is_near = pc.or_(pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named["track"]))
+        # To the judge, no lanes at all would mean that nobody has looked for people.
+        lanes = people.filter(is_near).combine_chunks() if pc.any(is_near).as_py() else people[:1]
+        is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(of_people, lanes, people)))
+    verdicts = Judge(named, lanes).verdicts(decisions)
+    is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(np.arange(len(named)), list(verdicts.drops))
+    return samples.select(IDS).filter(is_dropped), named.select(IDS).take(pa.array(sorted(verdicts.kept), pa.int64()))
+
+
+def _find_dropped_tracks(decisions: Sequence[Decision], lanes: pa.Table, people: pa.Table) -> pa.ChunkedArray:
+    """The tracks of ``people`` whose last decision is a drop. ``lanes`` has at least the rows that ``decisions`` name."""
+    places = Places(lanes)
+    last = {person: each.action for each in decisions for person in people_of(each, places, lanes)}
+    dropped = pa.array([person for person, action in last.items() if action == "drop"], pa.string())
+    return people["track"].filter(pc.is_in(people["person"], dropped))
 
 
 def people_of(decision: Decision, lanes: Places, people: pa.Table) -> list[str]:

@@ -1,8 +1,11 @@
 """The files of a dataset, wherever it is: in a folder on this machine, or at any fsspec URL through a cache."""
 
 import hashlib
+import logging
 import os
 import tempfile
+from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -14,13 +17,16 @@ from faceloom.shards._format.inventory import INVENTORY_NAME
 from faceloom.shards._format.left_out import group_by_part
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
-from faceloom.shards.cache import ShardCache
+from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage import transfers
 from faceloom.storage.location import file_system, location
+from faceloom.storage.storage_errors import scrubbed
+
+logger = logging.getLogger("faceloom.shards.reader")
 
 _FILE = "file://"
 
@@ -34,6 +40,7 @@ class DatasetFiles:
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
         self.root = str(root).removeprefix(_FILE)
         self.cache = cache
+        self._connections: dict[int, tuple[Any, str]] = {}
         if cache is None and "://" in self.root:
             raise UserError(
                 f"{root} is not on this machine; copy it with `faceloom shards repack {root} --out DIR`, or in Python give "
@@ -58,6 +65,37 @@ class DatasetFiles:
             return os.open(self.name(file), os.O_RDONLY)
         except FileNotFoundError as error:
             raise DamageError(f"{self.name(file)}: missing") from error
+
+    @cached_property
+    def has_ranges(self) -> bool:
+        """Whether the storage sends parts of files. Some web servers do not."""
+        system, path = file_system(self.name(RECORD_NAME))
+        if "https" not in system.protocol or len(_fetched(system, path, start=0, end=1)) == 1:
+            return True
+        logger.warning(
+            "%s: the server sends only whole files, so every node fetches nearly every shard; give the cache room for "
+            "10,000 samples or 32 shards, or use a server that supports ranges, such as nginx",
+            scrubbed(self.root),
+        )
+        return False
+
+    def read_range(self, file: str, start: int, nbytes: int) -> bytes:
+        """These bytes of ``file`` from its origin, as far as it has them. Raises like :meth:`ShardCache.open`."""
+        # Connections survive no fork. Older versions of fsspec would make new ones for every thread.
+        if (process := os.getpid()) not in self._connections:
+            self._connections[process] = file_system(self.root)
+        system, folder = self._connections[process]
+        url, path = self.name(file), f"{folder.rstrip('/')}/{file}"
+        try:
+            data = _fetched(system, path, start=start, end=start + nbytes)
+        except FileNotFoundError:
+            raise FetchError(f"{url}: missing") from None
+        except OSError as error:
+            with suppress(Exception):  # every fsspec backend has its own exceptions
+                if system.size(path) <= start:  # servers refuse a range beyond the end
+                    return b""
+            raise type(error)(error.errno, f"cannot read {scrubbed(url)}: {error.strerror or error}") from error
+        return data if len(data) <= nbytes else data[start : start + nbytes]  # a proxy may ignore a range now and then
 
     def read_index(self, layer: LayerFile) -> bytes:
         """The index of a tar. Raises :class:`DamageError` if it is not the one that the record lists."""
@@ -87,8 +125,8 @@ class DatasetFiles:
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
-    def left_out(self, *, dropped: bool, others: bool) -> dict[int, frozenset[str]]:
-        """By part, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
+    def left_out(self, *, dropped: bool, others: bool) -> dict[int, str]:
+        """As :func:`group_by_part`, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
 
         Raises :class:`UserError` if a file is lost or damaged.
         """
@@ -136,8 +174,10 @@ class DatasetFiles:
             return stream.read()
 
 
-def _fetched(system: Any, path: str) -> bytes:
-    return bytes(transfers.current().run(f"reading {path}", lambda: system.cat_file(path, **transfers.plain(system))))
+def _fetched(system: Any, path: str, **span: int) -> bytes:
+    # With more than one connection, s3fs first asks for the size.
+    options = {"max_concurrency": 1} if "s3" in system.protocol else transfers.plain(system)
+    return bytes(transfers.current().run(f"reading {path}", lambda: system.cat_file(path, **span, **options)))
 
 
 def index_of(layer: LayerFile) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from faceloom.errors import UserError
 from faceloom.shards._reading.files import DatasetFiles, index_of
+from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.index import DamageError
@@ -41,8 +42,18 @@ class Part:
 
     files: Mapping[str, LayerFile]
     base: LayerFile
-    skipped: frozenset[str] = frozenset()
-    """Samples that the reader does not want."""
+    skipped: str = ""
+    """The sorted ids of samples that the reader does not want, with spaces between them. A dataset may have millions."""
+
+    @property
+    def skipped_count(self) -> int:
+        """How many these are."""
+        return self.skipped.count(" ") + bool(self.skipped)
+
+    def keep_wanted(self, keys: Sequence[str]) -> tuple[str, ...]:
+        """``keys`` without the skipped ones."""
+        skipped = set(self.skipped.split())
+        return tuple(key for key in keys if key not in skipped)
 
     @property
     def partial(self) -> list[str]:
@@ -55,8 +66,8 @@ class Join:
     """The parts of a dataset, as seen through some of its layers.
 
     ``sizes`` are the numbers of samples in each part that all the layers have. They follow from the records alone,
-    whatever has happened to the files since. Only if two or more layers lack samples of a part, its indexes have to be
-    read.
+    whatever has happened to the files since. Only if a layer lacks samples of a part, and another layer does too or
+    some are skipped, indexes have to be read.
     """
 
     files: DatasetFiles
@@ -98,33 +109,35 @@ class Join:
                     + how_to_replace(layer)
                 )
         parts = tuple(_parts(files, layers, base, others))
+        checksum = base.checksum
         digest = hashlib.sha256(
-            json.dumps([base.checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
+            json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
-        join = cls(files, tuple(layers), digest, parts, ())
-        return cls(files, tuple(layers), digest, parts, tuple(join._size(part) for part in parts), base.checksum)
+        return cls(files, tuple(layers), digest, parts, (), checksum)._count()
 
-    def without(self, skipped: Mapping[int, frozenset[str]]) -> "Join":
+    def without(self, skipped: Mapping[int, str]) -> "Join":
         """The join without these samples of the base, which are given by part. If there are any, it has another digest."""
         if not skipped:
             return self
-        parts = tuple(replace(part, skipped=skipped.get(part.base.part, frozenset())) for part in self.parts)
-        digest = hashlib.sha256(json.dumps([self.digest, *(sorted(part.skipped) for part in parts)]).encode())
-        return replace(self, digest=digest.hexdigest(), parts=parts, sizes=tuple(map(self._size, parts)))
+        parts = tuple(replace(part, skipped=skipped.get(part.base.part, "")) for part in self.parts)
+        # The JSON of the digest and a list of ids for each part, without making an object of every id.
+        lists = (json.dumps([part.skipped]).replace(" ", '", "') if part.skipped else "[]" for part in parts)
+        digest = hashlib.sha256(f'["{self.digest}", {", ".join(lists)}]'.encode())
+        return replace(self, digest=digest.hexdigest(), parts=parts)._count()
 
     @property
     def excluded_count(self) -> int:
         """How many samples of the base are missing in at least one of the layers."""
-        return sum(part.base.samples - len(part.skipped) for part in self.parts) - sum(self.sizes)
+        return sum(part.base.samples - part.skipped_count for part in self.parts) - sum(self.sizes)
 
     def excluded(self) -> Iterator[tuple[str, str]]:
         """Yield these samples: clip id and the first layer that lacks it. This reads the indexes of their parts."""
         for part in self.parts:
             if part.partial:
                 there = {layer: set(self.rows(part.files[layer]).keys) for layer in part.partial}
-                for key in self.rows(part.base).keys:
+                for key in part.keep_wanted(self.rows(part.base).keys):
                     lacking = [layer for layer in part.partial if key not in there[layer]]
-                    if lacking and key not in part.skipped:
+                    if lacking:
                         yield key, lacking[0]
 
     def rows(self, file: LayerFile, fields: Sequence[str] = ()) -> LayerRows:
@@ -145,10 +158,16 @@ class Join:
             raise DamageError(f"{name}: it has {len(rows.keys)} samples, but the dataset lists {file.samples}")
         return rows
 
-    def _size(self, part: Part) -> int:
-        if len(part.partial) > 1 or (part.partial and part.skipped):
-            return len({*shared_keys([self.rows(file) for file in part.files.values()])} - part.skipped)
-        return min(file.samples for file in part.files.values()) - len(part.skipped)
+    def _count(self) -> "Join":
+        """The join with the ``sizes`` of its parts."""
+        sizes = [min(file.samples for file in part.files.values()) - part.skipped_count for part in self.parts]
+        unclear = {at: part for at, part in enumerate(self.parts) if len(part.partial) + bool(part.skipped) > 1}
+        for at, size in zip(unclear, map_ahead(self._count_in_indexes, unclear.values()), strict=True):
+            sizes[at] = size
+        return replace(self, sizes=tuple(sizes))
+
+    def _count_in_indexes(self, part: Part) -> int:
+        return len(part.keep_wanted(shared_keys([self.rows(part.files[layer]) for layer in part.partial])))
 
 
 def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:

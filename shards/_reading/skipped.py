@@ -8,22 +8,22 @@ from faceloom.shards._reading.join import Join
 KEY = "left_out"
 """In the state of a loader and in the record of a run."""
 Stored = dict[str, dict[str, str]]
-"""By the checksum of a dataset and then by part: clip ids, with spaces between them. JSON keeps it as it is."""
+"""By the checksum of a dataset and then by part: sorted clip ids, with spaces between them. JSON keeps it as it is."""
 
 
-def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, frozenset[str]]:
+def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, str]:
     """By part: the samples that were dropped, and with ``leave_out`` all that training leaves out.
 
     A run that has ``begun`` keeps what it has stored. If that is nothing, it began before the first drop.
     """
     if begun is not None and join.base in begun:
-        return {int(part): frozenset(clips.split()) for part, clips in begun[join.base].items()}
+        return {int(part): clips for part, clips in begun[join.base].items()}
     return join.files.left_out(dropped=begun is None, others=leave_out)
 
 
-def stored(base: str, skipped: Mapping[int, frozenset[str]]) -> Stored:
+def stored(base: str, skipped: Mapping[int, str]) -> Stored:
     """What a run stores of the dataset with the checksum ``base``."""
-    return {base: {str(part): " ".join(sorted(clips)) for part, clips in sorted(skipped.items()) if clips}}
+    return {base: {str(part): clips for part, clips in sorted(skipped.items()) if clips}}
 
 
 def left_out_now(files: DatasetFiles) -> Stored:

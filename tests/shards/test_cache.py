@@ -17,6 +17,7 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
+from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_index, read_layer_file, write_index
@@ -47,6 +48,8 @@ class Origin:
 
 @pytest.fixture
 def origin(monkeypatch: pytest.MonkeyPatch) -> Iterator[Origin]:
+    """It sends only whole files; ``test_ranges.py`` has the usual case."""
+    monkeypatch.setattr(DatasetFiles, "has_ranges", False)
     origin = Origin()
     opened = type(origin.files).open
 
@@ -256,6 +259,16 @@ def test_what_a_process_left_that_died_in_a_download_is_no_obstacle(origin: Orig
     assert [path.name for path in (tmp_path / "cache").iterdir()] == [sha256]
 
 
+def test_a_cache_with_room_is_not_listed_for_every_small_file(
+    origin: Origin, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cache, listed, iterdir = ShardCache(tmp_path / "cache", 1 << 20), [], Path.iterdir
+    monkeypatch.setattr(Path, "iterdir", lambda folder: listed.append(folder) or iterdir(folder))
+    for number in range(10):
+        content(cache.open(*origin.put(str(number), bytes([number]) * 100)))
+    assert len(listed) == 1
+
+
 def test_a_cache_pickles_to_its_settings(tmp_path: Path) -> None:
     copy = pickle.loads(pickle.dumps(ShardCache(tmp_path / "cache", 5)))  # noqa: S301
     assert (copy.folder, copy.max_bytes) == (tmp_path / "cache", 5)
@@ -264,6 +277,7 @@ def test_a_cache_pickles_to_its_settings(tmp_path: Path) -> None:
 def read_all(root: Path, folder: Path, max_bytes: int, log: Path, rounds: int) -> None:
     """In a process of its own: read a dataset through a cache, noting each file that is fetched."""
     pytest.MonkeyPatch().setattr("faceloom.shards.cache._KEPT_FREE", 0)  # no fixture reaches this process
+    pytest.MonkeyPatch().setattr(DatasetFiles, "has_ranges", False)
     files = fsspec.filesystem("file")
     opened = type(files).open
 

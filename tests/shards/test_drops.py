@@ -1,9 +1,13 @@
 """What reads a dataset, or makes another one of it, honours the decisions of a review."""
 
+import hashlib
 import json
+import random
+import shutil
 
 import pytest
 
+from faceloom.building._cataloguing import update_catalogue
 from faceloom.curation.audit.apply import apply
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
@@ -12,6 +16,7 @@ from faceloom.shards._format.captions import Caption, write_captions
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.places import read_samples
+from faceloom.shards._format.verdicts import find_dropped_and_kept, read_verdicts
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
@@ -61,6 +66,50 @@ def test_a_drop_that_is_undone_leaves_the_dataset_as_it_was(show):
     before = loaded(show, 9)
     undo(show, decide(show, "drop", "dee.mp4"))
     assert loaded(show, 9) == before
+
+
+def test_the_digest_of_a_dataset_with_drops_is_the_released_one(show):
+    whole = ShardedDataset(show, ["meta.json"]).digest
+    decide_person(show, "drop", "anna")
+    rows = [row for row in read_samples(show).to_pylist() if row["clip_id"] in dropped(show)]
+    lists = [sorted(row["clip_id"] for row in rows if row["part"] == part) for part in range(3)]
+    assert (
+        ShardedDataset(show, ["meta.json"]).digest == hashlib.sha256(json.dumps([whole, *lists]).encode()).hexdigest()
+    )
+
+
+@pytest.fixture
+def series(tmp_path):
+    """It has a catalogue. Its people are in more sources than a decision about them names."""
+    roles = Role("anna", samples=2), Role("bo", lane=1), Role("cy", 12, chosen=False)
+    root = cast(tmp_path / "series", *(scene(f"{number}.mp4", *roles) for number in range(8)))
+    (root / "catalogue").mkdir()
+    update_catalogue(root)
+    return root
+
+
+def test_readers_get_the_verdicts_of_judging_every_sample(series):
+    choose = random.Random(0).choice
+    for _ in range(25):
+        if choose([True, False]):
+            decide_person(series, choose(["drop", "keep"]), choose(["anna", "bo"]))
+        else:
+            decide(series, choose(["drop", "keep"]), choose(["0.mp4", "6.mp4"]), choose([0, 4]))
+        whole, (drops, kept) = read_verdicts(series), find_dropped_and_kept(series, None)
+        rows = whole.samples.select(drops.column_names).to_pylist()
+        assert drops.to_pylist() == [rows[row] for row in sorted(whole.drops)]
+        assert not whole.drops or kept.to_pylist() == [rows[row] for row in sorted(whole.kept)]
+
+
+def test_opening_after_a_review_reads_no_ledger_and_one_index(series, s3, tmp_path):
+    decide_person(series, "drop", "anna")
+    decide(series, "keep", "7.mp4", 4)
+    url = s3.put_folder(series, "series")
+    s3.lines.clear()
+    (dataset,) = open_datasets([url], ["meta.json"], DataConfig(cache=str(tmp_path / "cache")))
+    assert (s3.count("ledger|list-type"), s3.count("GET .*/shards/"), len(dataset)) == (0, 1, 9)
+    shutil.rmtree(series / "catalogue")
+    assert dataset.digest == ShardedDataset(series, ["meta.json"], leave_out=True).digest
 
 
 def test_a_remote_dataset_has_its_drops(show, tmp_path, s3):

@@ -185,7 +185,7 @@ def test_a_copy_in_the_cache_is_replaced_and_no_sample_lost(
 
     before = read()
     _, offset, _, _ = member(whole, 4)
-    flip(tmp_path / "cache" / DatasetRecord.load(whole).shards[2].sha256, offset + 200)
+    flip(tmp_path / "cache" / f"{DatasetRecord.load(whole).shards[2].sha256}.ranges", offset + 200)
     assert read() == before
     assert not caplog.records
 

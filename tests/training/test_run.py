@@ -247,8 +247,8 @@ def test_data_and_a_run_behind_urls_give_the_bits_of_those_in_folders(
     assert_same_bits(copy, pair / "whole")
     assert names(copy) == names(pair / "whole") | {"validation"}
     assert len([*copy.glob("validation/step-*/*.mp4")]) == 3
-    tars = [path.name for path in dataset.rglob("*.tar")]
-    assert {name: s3.count(f"HEAD .*/{name}") for name in tars} == dict.fromkeys(tars, 1)
+    assert not s3.count(r"HEAD .*\.tar")
+    assert len([*(tmp_path / "cache").glob("*.ranges")]) == len([*dataset.rglob("*.tar")])
 
 
 # --- a disk that fills up

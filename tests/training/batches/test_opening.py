@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.errors import UserError
 from faceloom.storage.location import location
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.config import DataConfig
@@ -37,17 +36,7 @@ def test_by_default_the_cache_is_in_the_folder_for_temporary_files(
     assert any(folder.iterdir())
 
 
-def test_a_cache_that_is_smaller_than_a_shard_is_refused(url: Path, tmp_path: Path) -> None:
-    config = DataConfig(cache=str(tmp_path / "cache"), cache_mib=3)
-    with pytest.raises(UserError, match=r"cache_mib is 3, but the largest shard has 4 MiB; set data\.cache_mib=9, and"):
-        open_datasets([url], ["pose.npy"], config)
-
-
-def test_a_cache_that_cannot_hold_the_shards_read_in_turns_is_named(
-    url: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    for _ in range(2):
-        open_datasets([url], ["pose.npy"], DataConfig(cache=str(tmp_path / "cache"), cache_mib=5))
-    assert [record.message.partition(";")[0] for record in caplog.records] == [
-        "data.cache_mib is 5, but the shards that are read together may have 9 MiB"
-    ]
+def test_a_cache_that_is_smaller_than_the_dataset_keeps_only_indexes(url: Path, tmp_path: Path) -> None:
+    (remote,) = open_datasets([url], ["pose.npy"], DataConfig(cache=str(tmp_path / "cache"), cache_mib=3))
+    assert len(list(remote)) == 4
+    assert [path.read_bytes()[:4] for path in (tmp_path / "cache").iterdir()] == [b"PAR1"] * 2
