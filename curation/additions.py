@@ -6,6 +6,7 @@ from itertools import islice
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 from numpy.typing import NDArray
 
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
@@ -101,14 +102,15 @@ def _blocks(out: Path) -> int:
 
 
 def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut) -> Additions:
-    done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, [np.empty(0, np.uint64)]
+    done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, []
     paths = [ledger_path(out, block) for block in done]
     fragments = read_fragments(paths, ["clip_id", "of_clip"])
     for block, fragment in zip(done, fragments, strict=True):
-        ids.append(_parse_ids(manifest_rows(fragment)["clip_id"]))
+        ids.append(manifest_rows(fragment)["clip_id"].combine_chunks())
         rows[block] = len(ids[-1])
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
-    known = np.sort(np.concatenate([*ids, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
+    decided = _parse_ids(pa.chunked_array(ids, pa.string()))
+    known = np.sort(np.concatenate([decided, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
     is_known, new = _sort_clips(manifest, limit, known, taken_down)
     refused = int((~is_known & ~new).sum())
     copies: dict[tuple[str, str], str] = {}

@@ -89,6 +89,8 @@ class CurationPlan:
     """Where the record is kept until the run is complete."""
     _pieces: Pieces | None = None
     """With ``video.piece_s``. ``manifest`` and ``limit`` are then those of the pieces."""
+    _before: DatasetRecord | None = None
+    """The record that the dataset had."""
 
     @property
     def _listed(self) -> Manifest:
@@ -201,7 +203,10 @@ def _prepare(
     )
     if before is not None:
         _refuse_other_run(before, record, out)
-    added = additions(manifest, limit, out, None if before is None else before.manifest, taken_down)
+    if earlier and pieces and pieces is cut_before and before and before.complete and before == earlier._before:
+        added = earlier.additions
+    else:
+        added = additions(manifest, limit, out, None if before is None else before.manifest, taken_down)
     if before is not None:
         record = _continued(before, record, added)
     elif added is not None:
@@ -223,7 +228,9 @@ def _prepare(
         _refuse_foreign_fragment(fragment, source, record)
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
-    return CurationPlan(config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces)
+    return CurationPlan(
+        config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before
+    )
 
 
 def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]:

@@ -20,7 +20,7 @@ class BuildCosts:
     sample_s: float
     """Per sample: its crop and its video."""
     closing_s: float
-    """Per sample, in one process: its prompt."""
+    """Per sample: its prompt."""
     fixed_s: float
     """Per build: the start of a core's workers, and the rest of the command's own time, as for the audit page."""
     sample_bytes: float

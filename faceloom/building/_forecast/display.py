@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from faceloom.building._forecast import overhead
 from faceloom.building._forecast.footage import Footage, footage_left
 from faceloom.building._forecast.gpus import A800
 from faceloom.building._forecast.machines import gpu_of
@@ -10,11 +11,13 @@ from faceloom.building._forecast.pace import CORES, FACE, FLOW, GPUS, LONGEST, M
 from faceloom.building._forecast.work import PIXELS_OF_720P, Work, curation_work, uncounted, with_export
 from faceloom.building._hardware import Hardware
 from faceloom.building._request import ExportOptions, Request
+from faceloom.curation._pieces import piece_s
 from faceloom.curation.budget import _rounded
 from faceloom.curation.exports.targets import target_of
-from faceloom.curation.preflight import CurationPlan, PoolSizes
+from faceloom.curation.preflight import CurationPlan, PoolSizes, block_clips
 from faceloom.host._plural import counted
 from faceloom.shards._format.prompts import read_prompts
+from faceloom.storage.location import is_remote
 
 _REMEDIES = {
     CORES: "more of them would help",
@@ -23,6 +26,9 @@ _REMEDIES = {
     FLOW: "more of them would help (run.flow.workers), if there is memory for them",
     MEASURE: "more of them would help (run.measure.workers)",
     LONGEST: "there is too little footage for all workers; --hours computes for more",
+    overhead.WRITERS: "more nodes would help",
+    overhead.NETWORK: "more nodes would help",
+    overhead.DRIVER: "several builds side by side would help",
 }
 
 
@@ -41,17 +47,50 @@ def forecast_lines(
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
         work = with_export(work, target_of(request.target, None), options, COSTS)
-    pace = pace_of(work, footage, hardware, plan.config.run, sizes)
+    load = _load_of(plan, footage, work, hours)
+    besides = overhead.estimate_overhead(load, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU")))
+    pace = pace_of(work, footage, hardware, plan.config.run, sizes, besides)
     rows = _rows(footage, work, pace)
     if GPUS in pace.busy_s:
         name = gpu.name if gpu else f"{A800.name}, because yours is not known"
         rows["GPU times"] = f"from counted operations and assumed speeds for the model {name}"
-    if left_out := [*uncounted(plan.config), *_uncounted_options(request, options, plan)]:
-        rows["not counted"] = "; ".join(left_out)
+    if load.fetched_bytes or load.remote_out:
+        fetched = f", and {_size(load.fetched_bytes)} of footage" if load.fetched_bytes else ""
+        rows["assumed"] = (
+            f"{1000 * overhead.REQUEST_S:g} ms per request, {_size(overhead.STREAM_BYTES_PER_S)}/s per transfer, "
+            f"{_size(overhead.NODE_BYTES_PER_S)}/s per node{fetched}"
+        )
+    left_out = [*uncounted(plan.config), *_uncounted_options(request, options, plan)]
+    rows["not counted"] = "; ".join([*left_out, "model downloads, slow disks and retries"])
     return [
         "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
         *(f"  {name + ':':13}{text}" for name, text in rows.items()),
     ]
+
+
+def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | None) -> overhead.Load:
+    files: float = plan._listed.clips
+    unread: float = footage.unread
+    blocks: float = plan.blocks_left
+    if hours:
+        files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
+        unread = files if footage.clip_s else 0
+    if hours or unread:
+        by_length = overhead.count_blocks(footage.seconds / 3600, piece_s(plan.config)) if plan._pieces else 1.0
+        blocks = max(by_length, footage.pieces / block_clips(round(footage.pieces)))
+    source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_OF_720P) * overhead.SOURCE_BYTES_PER_PIXEL
+    return overhead.Load(
+        files=files,
+        unread=unread if plan._pieces else 0,
+        pieces=footage.pieces,
+        samples=work.samples,
+        blocks=blocks,
+        dataset_bytes=work.dataset_bytes,
+        export_bytes=work.export_bytes,
+        fetched_bytes=source_bytes * plan._listed._has_urls(),
+        remote_out=is_remote(plan.out),
+        tasks_s=work.closing_s,
+    )
 
 
 def _rows(footage: Footage, work: Work, pace: Pace) -> dict[str, str]:
@@ -60,8 +99,10 @@ def _rows(footage: Footage, work: Work, pace: Pace) -> dict[str, str]:
     if footage.pixels_per_s:
         size = f"with {_rounded(footage.pixels_per_s / PIXELS_OF_720P)} times the pixels of"
     unread = f"; the mean length is assumed for {counted(footage.unread, 'clip')}" if footage.unread else ""
-    phases = {"curation": pace.curation_s, "export": pace.export_s, "start and end": pace.alone_s}
+    phases = {"curation": pace.curation_s, "export": pace.export_s}
+    phases |= {name: seconds for name, seconds in pace.added_s.items() if seconds >= 1}
     busy = {name: 100 * seconds / pace.curation_s for name, seconds in pace.busy_s.items() if name != LONGEST}
+    busy = {name: share for name, share in busy.items() if share >= 0.5 or name == CORES}
     exported = f", of which the export has {_size(work.export_bytes)}" if work.export_bytes else ""
     return {
         "footage": f"{length}, {size} 720p at 30 fps{unread}",
@@ -69,15 +110,15 @@ def _rows(footage: Footage, work: Work, pace: Pace) -> dict[str, str]:
         "of that": ", ".join(f"{name} {_time(seconds)}" for name, seconds in phases.items() if seconds),
         "samples": _rounded(round(work.samples)),
         "storage": _size(work.dataset_bytes + work.export_bytes) + exported,
-        "bottleneck": _bottleneck(work, pace),
+        "bottleneck": _bottleneck(pace),
         "busy": ", ".join(f"{name} {share:.0f} %" for name, share in busy.items()) + " during curation",
         "based on": f"the yield and CPU times of {COSTS.source}",
     }
 
 
-def _bottleneck(work: Work, pace: Pace) -> str:
-    if work.closing_s > max(pace.curation_s, pace.export_s):
-        return "the end, where one process makes the prompts"
+def _bottleneck(pace: Pace) -> str:
+    if pace.added_s[overhead.CLOSING] > max(pace.curation_s, pace.export_s):
+        return f"the {overhead.CLOSING}; {_REMEDIES[overhead.DRIVER]}"
     if pace.export_s > pace.curation_s:
         return f"cores, in the export; {_REMEDIES[CORES]}"
     return f"{pace.bottleneck}; {_REMEDIES[pace.bottleneck]}"
@@ -88,6 +129,8 @@ def _uncounted_options(request: Request, options: ExportOptions | None, plan: Cu
     captioner = stored.captioner if stored and request.captioner is None else request.captioner
     if captioner and str(captioner).lower() != "none":
         yield "the captioner"
+    if plan.done:
+        yield "the closing steps for the samples of earlier runs"
     if request.target is not None:
         if plan.done:
             yield "exporting the samples of earlier runs"

@@ -29,11 +29,13 @@ class Footage:
     """None if no file has told."""
     unread: int = 0
     """Clips that are taken to be as long as the others."""
+    clip_s: float = 0.0
+    """The mean length of a clip whose file was asked; 0 if none was."""
 
     def lasting(self, seconds: float) -> "Footage":
         """More or less of such footage."""
         pieces = max(1.0, self.pieces * seconds / self.seconds)
-        return Footage(seconds, pieces, min(self.longest_s, seconds), self.pixels_per_s)
+        return Footage(seconds, pieces, min(self.longest_s, seconds), self.pixels_per_s, clip_s=self.clip_s)
 
 
 def footage_left(plan: CurationPlan) -> Footage | None:
@@ -42,7 +44,7 @@ def footage_left(plan: CurationPlan) -> Footage | None:
     if not (known_s := float(seconds.sum())):
         return None
     known = Footage(known_s, int(np.count_nonzero(seconds)), float(seconds.max()), _pixels_per_s(plan, seconds))
-    return replace(known.lasting(known_s + unread * mean_s), unread=unread)
+    return replace(known.lasting(known_s + unread * mean_s), unread=unread, clip_s=mean_s)
 
 
 def _lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], int, float]:

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.overhead import Overhead
 from faceloom.building._forecast.work import Work
 from faceloom.building._hardware import Hardware
 from faceloom.curation.config import RunConfig
@@ -21,8 +22,8 @@ class Pace:
     busy_s: Mapping[str, float]
     """What curation would take if only this resource counted."""
     export_s: float
-    alone_s: float
-    """The start and the end, which more hardware does not shorten."""
+    added_s: Mapping[str, float]
+    """All other parts, by name."""
 
     @property
     def bottleneck(self) -> str:
@@ -37,10 +38,12 @@ class Pace:
     @property
     def seconds(self) -> float:
         """Of the whole build."""
-        return self.curation_s + self.export_s + self.alone_s
+        return self.curation_s + self.export_s + sum(self.added_s.values())
 
 
-def pace_of(work: Work, footage: Footage, hardware: Hardware, run: RunConfig, sizes: PoolSizes) -> Pace:
+def pace_of(
+    work: Work, footage: Footage, hardware: Hardware, run: RunConfig, sizes: PoolSizes, overhead: Overhead
+) -> Pace:
     """Pools that were given more workers than ``hardware`` holds count as if nodes had joined for them."""
     pools = (sizes.face, run.face.gpus), (sizes.flow, run.flow.gpus), (sizes.measure, run.measure.gpus)
     # A worker uses one GPU at most, and Ray fills one GPU after the other.
@@ -58,6 +61,7 @@ def pace_of(work: Work, footage: Footage, hardware: Hardware, run: RunConfig, si
         FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once),
         MEASURE: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
         LONGEST: face_s * footage.longest_s / footage.seconds,
+        **overhead.busy_s,
     }
     used = {name: seconds for name, seconds in busy_s.items() if seconds}
-    return Pace(used, work.export_s / min(cores, at_once), work.closing_s + work.fixed_s)
+    return Pace(used, work.export_s / min(cores, at_once), {"start and end": work.fixed_s, **overhead.added_s})

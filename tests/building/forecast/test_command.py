@@ -71,7 +71,7 @@ def test_an_export_counts_and_what_does_not_is_named(plan):
     assert re.search(r"workers: .* \d+ measure on GPUs", told)
     assert "export" in row(told, "of that")
     assert "export" in row(told, "storage")
-    assert row(told, "not counted") == "the search for text; what --max-per-source saves"
+    assert row(told, "not counted").startswith("the search for text; what --max-per-source saves; model downloads")
 
 
 def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
@@ -94,6 +94,16 @@ def test_videos_count_by_their_length_until_they_are_decided(footage, tmp_path, 
         left = footage_left(replace(whole, done=frozenset(done)))
         assert (left.seconds, left.longest_s, left.pixels_per_s) == pytest.approx(expected)
     assert footage_left(replace(whole, done=frozenset({0, 1}))) is None
+
+
+def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monkeypatch):
+    monkeypatch.setattr("faceloom.curation._lengths._STORED_EVERY_S", 0)
+    location("s3://footage/in/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
+    told = plan("--out", "s3://footage/out", "--machine", f"{NODE},nodes=16", "--hours", 10_000, of="s3://footage/in")
+    assert all(part in row(told, "of that") for part in ("listing", "lengths", "requests", "closing steps"))
+    assert "writers" in row(told, "busy")
+    assert row(told, "assumed").endswith("of footage")
+    assert not s3.objects("out")
 
 
 def test_the_size_of_a_remote_video(footage, s3):

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from faceloom.building._forecast import overhead
 from faceloom.building._forecast.costs import BuildCosts, Costs
 from faceloom.building._forecast.footage import Footage
 from faceloom.building._forecast.gpus import A800
 from faceloom.building._forecast.machines import described, gpu_of
+from faceloom.building._forecast.overhead import Overhead
 from faceloom.building._forecast.pace import pace_of
 from faceloom.building._forecast.work import Work, curation_work, with_export
 from faceloom.building._hardware import Hardware
@@ -47,7 +49,7 @@ def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpu
     settings = f"flow.dtype={dtype}", f"flow.scale={scale}", f"run.flow.gpus={hardware.total('GPU') / workers[1]}"
     config = Recipe(overrides=settings).settings(hardware)
     work = curation_work(FOOTAGE, config, gpu_of(hardware), COSTS)
-    pace = pace_of(work, FOOTAGE, hardware, config.run, PoolSizes(*workers))
+    pace = pace_of(work, FOOTAGE, hardware, config.run, PoolSizes(*workers), Overhead({}, {}))
     # In that model, even the bottleneck is idle for up to a tenth of the time.
     assert FOOTAGE.seconds / pace.seconds == pytest.approx(hours_per_hour, rel=0.1)
     assert pace.busy_s["GPUs"] / pace.seconds == pytest.approx(gpus_busy, abs=0.11)
@@ -56,12 +58,25 @@ def test_the_model_of_a_node(machine, workers, dtype, scale, hours_per_hour, gpu
 
 
 def test_pools_share_the_cores_and_the_phases_follow_each_other():
-    work = Work(100, face_s=600, flow_s=180, ray_s=20, export_s=80, closing_s=3, fixed_s=7)
-    rest = described("cores=8"), RunConfig(), PoolSizes(8, 8)
+    work = Work(100, face_s=600, flow_s=180, ray_s=20, export_s=80, fixed_s=7)
+    rest = described("cores=8"), RunConfig(), PoolSizes(8, 8), Overhead({"lengths": 3}, {"writers": 50})
     pace = pace_of(work, Footage(600, 10, 60, None), *rest)
     assert (pace.bottleneck, pace.seconds) == ("cores", 100 + 10 + 10)
     pace = pace_of(work, Footage(600, 2, 400, None), *rest)
     assert (pace.bottleneck, pace.seconds) == ("the longest piece", 400 + 10 + 10)
+
+
+def test_the_overhead_of_ten_thousand_hours(monkeypatch):
+    for name, value in {"WRITER_S_PER_GB": 6, "WRITER_REQUESTS_PER_BLOCK": 50, "CLOSING_REQUESTS_PER_BLOCK": 5}.items():
+        monkeypatch.setattr(overhead, name, value)
+    load = overhead.Load(1e6, 1e6, 1e6, 3e6, overhead.count_blocks(10_000), 1e13, fetched_bytes=1e13, remote_out=True)
+    one, many = (overhead.estimate_overhead(load, nodes, 128 * nodes) for nodes in (1, 16))
+    # A block of 1 GB takes 6 s to write, 10 s to upload and 1 s of requests.
+    assert many.busy_s["writers"] == pytest.approx(10_000 * 17 / 32)
+    assert many.added_s["requests"] == one.added_s["requests"] == pytest.approx(1000)
+    assert many.added_s["lengths"] < 600 < 3600 < one.added_s["lengths"]
+    local = overhead.estimate_overhead(replace(load, fetched_bytes=0, remote_out=False), 1, 128)
+    assert local.added_s["requests"] == local.added_s["transfers"] == local.busy_s["the network"] == 0
 
 
 def test_siglip_counts_for_each_shot_or_sample():
