@@ -1,48 +1,35 @@
 """Moves the files of dropped clips to where no trainer reads them, and back. They keep their paths below that folder.
 
-Files move before rows change, and each run looks at where the files are. So the next run makes up for a kill at any moment.
+Files move before rows change, and the run after a kill looks at where the files are.
 """
 
-import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation.exports._clip_files import Move, changing, list_files, move_files, name_files, recover
 from faceloom.curation.exports._references.losing import LOST
 from faceloom.curation.exports._references.origins import has_origins
 from faceloom.curation.exports.outcomes import (
     SET_ASIDE,
+    _read_fragments,
     fragment_path,
     is_drop,
     is_left_out_by_dataset,
     is_set_aside,
-    read_fragment,
     without_files,
 )
 from faceloom.curation.exports.targets import ASIDE, Part, Target
-from faceloom.shards._format.storage import file_names, make_folder, write_table
+from faceloom.shards._format.storage import file_names, write_table
+from faceloom.storage.location import is_remote
 
 BROUGHT_BACK = "brought back"
-_OF_CLIP = re.compile(r"([0-9a-f]{16})[._]")
 
 _Row = dict[str, Any]
-
-
-def clip_folders(root: Path, target: Target) -> list[str]:
-    """The folders below ``root`` whose files are named after clips. The trainer's caches are among them."""
-    below = [str(each.relative_to(root)) for cache in target.caches for each in (root / cache).glob("*/")]
-    return [*target.folders, *target.caches, *below]
-
-
-def clip_files(root: Path, target: Target) -> Iterator[tuple[str, str]]:
-    """The clip id and the path below ``root`` of each file in these folders."""
-    for folder in clip_folders(root, target):
-        names = file_names(root / folder)
-        yield from ((named[1], f"{folder}/{name}") for name in names if (named := _OF_CLIP.match(name)))
 
 
 def follow_drops(
@@ -58,37 +45,46 @@ def follow_drops(
     :data:`SET_ASIDE` and :data:`BROUGHT_BACK`. Raises ``OSError``.
     """
     dropped, done = {clip for clip, reason in reasons.items() if is_drop(reason)}, Counter[str]()
-    if not dropped and not (out / ASIDE).exists():
+    if not dropped and ASIDE not in file_names(out):
         return done
-    fragments = {part: read_fragment(out, part) for part in parts}
-    cut = {
-        row["clip_id"]
-        for fragment in fragments.values()
-        for row in fragment.select(["clip_id", "outcome", "stage"]).to_pylist()
-        if row["outcome"] == "exported" or is_set_aside(row)
-    }
+    recover(out, target)
+    aside = list(list_files(out / ASIDE, target))
+    concerned = dropped | {clip for clip, _ in aside}
+    touched, cut, listed = set[int](), set[str](), set[str]()
+    for part, fragment in _read_fragments(out, parts, ["clip_id", "outcome", "stage", "message"]):
+        if concerned.isdisjoint(fragment["clip_id"].to_pylist()) and SET_ASIDE not in fragment["stage"].to_pylist():
+            continue
+        rows = [row for row in fragment.to_pylist() if row["clip_id"] in concerned or is_set_aside(row)]
+        listed |= _exported(rows)
+        cut |= {row["clip_id"] for row in rows if row["outcome"] == "exported" or is_set_aside(row)}
+        if any(row["message"] != reasons.get(row["clip_id"]) for row in rows):
+            touched.add(part)
     # Trainers that read their cache, and no list, would go on with the latents of a dropped clip. So these move too.
-    moves = [(out / name, out / ASIDE / name) for clip, name in clip_files(out, target) if clip in dropped]
-    for clip, name in clip_files(out / ASIDE, target):
-        if clip not in reasons and clip in cut:
-            moves.append((out / ASIDE / name, out / name))
-        elif clip not in reasons:  # no row says what it was made of, so the clip is cut again
-            (out / ASIDE / name).unlink()
-    for source, place in moves:
+    files = name_files(out, target, listed & dropped) if is_remote(out) else list_files(out, target)
+    back = {name for clip, name in aside if clip not in reasons and clip in cut}
+    moves: list[Move] = [(name, f"{ASIDE}/{name}") for clip, name in files if clip in dropped]
+    moves += [(f"{ASIDE}/{name}", name) for name in sorted(back)]
+    # No row says what these were made of, so their clips are cut again.
+    move_files(out, [(f"{ASIDE}/{name}", None) for clip, name in aside if clip not in reasons and clip not in cut])
+    if moves:
         before_change()
-        make_folder(place.parent)
-        source.replace(place)
-    for part, fragment in fragments.items():
-        had = fragment.to_pylist()
-        rows = [_followed(out, target, row, reasons.get(row["clip_id"])) for row in had]
-        if "reference" in target.parts and not has_origins(fragment):
-            rows = _without_borrowers(had, rows, reasons)
-        if rows != had:
-            before_change()
-            write_table(fragment_path(out, part), pa.Table.from_pylist(rows, fragment.schema))
-            done[SET_ASIDE] += len((_exported(had) - _exported(rows)) & dropped)
-            done[BROUGHT_BACK] += len(_exported(rows) - _exported(had))
-    for folder in sorted((out / ASIDE).glob("**/"), reverse=True):
+
+    def has(name: str) -> bool:
+        return name in back if is_remote(out) else (out / name).is_file()
+
+    with changing(out, target) if moves else nullcontext():
+        move_files(out, moves)
+        for part, fragment in _read_fragments(out, sorted(touched)):
+            had = fragment.to_pylist()
+            rows = [_followed(has, target, row, reasons.get(row["clip_id"])) for row in had]
+            if "reference" in target.parts and not has_origins(fragment):
+                rows = _without_borrowers(had, rows, reasons)
+            if rows != had:
+                before_change()
+                write_table(fragment_path(out, part), pa.Table.from_pylist(rows, fragment.schema))
+                done[SET_ASIDE] += len((_exported(had) - _exported(rows)) & dropped)
+                done[BROUGHT_BACK] += len(_exported(rows) - _exported(had))
+    for folder in () if is_remote(out) else sorted((out / ASIDE).glob("**/"), reverse=True):
         with suppress(OSError):  # it is not empty
             folder.rmdir()
     return done
@@ -98,10 +94,10 @@ def _exported(rows: Iterable[Mapping[str, Any]]) -> set[str]:
     return {row["clip_id"] for row in rows if row["outcome"] == "exported"}
 
 
-def _followed(out: Path, target: Target, row: _Row, reason: str | None) -> _Row:
+def _followed(has: Callable[[str], bool], target: Target, row: _Row, reason: str | None) -> _Row:
     """The row of a clip whose files are where they belong, and that the dataset may leave out for a ``reason``."""
     if is_set_aside(row) and reason is None:
-        if all((out / target.file(part, row["clip_id"])).is_file() for part in _needed(target, row)):
+        if all(has(target.file(part, row["clip_id"])) for part in _needed(target, row)):
             return row | {"outcome": "exported", "stage": None, "message": None}
         return without_files(row, row["message"])
     if reason is None or not is_drop(reason):

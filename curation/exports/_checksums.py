@@ -5,7 +5,7 @@ record does not list them, since they come later: a file is trusted only if it h
 A clip appears only as a hash of its id, and counts only while the export's outcomes list it.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,13 +16,14 @@ import pyarrow.parquet as pq
 
 from faceloom.curation._analyse.store import digest
 from faceloom.curation.exports._copying import EARLIER_SCHEMA
+from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.outcomes import is_set_aside, read_fragment
+from faceloom.curation.exports.outcomes import _open_fragments, is_set_aside
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.exports.targets import ASIDE
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import EXPORT_TABLE, analysed_parts, record_path, table_path
-from faceloom.shards._format.storage import parquet_source, remove_temporaries, write_table
+from faceloom.shards._format.storage import map_parts, parquet_source, remove_temporaries, write_table
 
 _SCHEMA = pa.schema(dict.fromkeys(("clip", "key", "part", "sha256"), pa.string()))
 _UNREADABLE = UserError, OSError, KeyError, ValueError, pa.ArrowException
@@ -47,7 +48,7 @@ class Checksums:
 
     def write(self, part: int, cuts: Sequence[Cut], staying: Collection[str] = ()) -> None:
         """Store those of one part, if it has an analysis. The clips ``staying`` were cut earlier, and keep theirs."""
-        if not record_path(self.dataset, part).is_file():
+        if find_bytes(record_path(self.dataset, part)) is None:
             return
         rows = [
             {"clip": digest(cut.clip.clip_id), "key": cut._written.key, "part": name, "sha256": sha256}
@@ -62,25 +63,29 @@ class Checksums:
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 
 
-def _files(dataset: Path, export: Path) -> Iterator[pa.Table]:
+def _files(dataset: Path, export: Path) -> list[pa.Table]:
     try:
-        target = read_record(export).target
+        target, read = read_record(export).target, _open_fragments(export, ["clip_id", "outcome", "stage"])
     except (UserError, OSError):
-        return
-    folder = export.absolute()
-    for part in analysed_parts(dataset):
+        return []
+    folder = str(export.absolute())
+
+    def of_part(part: int) -> pa.Table:
         with suppress(*_UNREADABLE):
             places = {
-                digest(row["clip_id"]): (folder / ASIDE if is_set_aside(row) else folder, row["clip_id"])
-                for row in read_fragment(export, part).to_pylist()
+                digest(row["clip_id"]): (f"{folder}/{ASIDE}" if is_set_aside(row) else folder, row["clip_id"])
+                for row in read(part).to_pylist()
                 if row["outcome"] == "exported" or is_set_aside(row)
             }
             files = [
-                {**row, "path": str(place[0] / target.file(row["part"], place[1]))}
+                {**row, "path": f"{place[0]}/{target.file(row['part'], place[1])}"}
                 for row in _stored(dataset, part)
                 if (place := places.get(row["clip"]))
             ]
-            yield pa.Table.from_pylist(files, EARLIER_SCHEMA)
+            return pa.Table.from_pylist(files, EARLIER_SCHEMA)
+        return EARLIER_SCHEMA.empty_table()
+
+    return map_parts(dataset, of_part, analysed_parts(dataset))
 
 
 def _stored(dataset: Path, part: int) -> list[dict[str, Any]]:

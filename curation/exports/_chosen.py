@@ -19,13 +19,13 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation._clip_lengths import _ROUNDED_S
-from faceloom.curation.exports.outcomes import read_fragment
+from faceloom.curation.exports.outcomes import _read_fragments
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.left_out import DROPPED, despite, unwanted
 from faceloom.shards._format.receipts import COLUMNS, kept_out
-from faceloom.shards._format.storage import write_table
+from faceloom.shards._format.storage import parquet_source, write_table
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import Selection
@@ -102,7 +102,9 @@ def select(
     )
     chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
     parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
-    if not decided and any(set(read_fragment(out, part)["clip_id"].to_pylist()) != parts[part] for part in done):
+    if not decided and any(
+        set(rows["clip_id"].to_pylist()) != parts[part] for part, rows in _read_fragments(out, done, ["clip_id"])
+    ):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
     notes = choice_lines(traits, selection, allowed & ~is_dropped, taken & ~is_dropped)
     if not afresh:
@@ -124,13 +126,13 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
 def _read(out: Path) -> tuple[pa.Table, int] | None:
     """The stored clips, and the number of parts that they were chosen from."""
     path = out / _NAME
-    if not path.is_file():
-        return None
     try:
-        table = pq.read_table(path, page_checksum_verification=True)
+        table = pq.read_table(parquet_source(path), page_checksum_verification=True)
         return table.select(["clip_id", *{"chosen"}.intersection(table.column_names)]), int(
             (table.schema.metadata or {})[b"parts"]
         )
+    except FileNotFoundError:
+        return None
     except (pa.ArrowException, OSError, KeyError, ValueError) as error:
         reason = (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None

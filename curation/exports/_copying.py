@@ -11,7 +11,8 @@ import pyarrow as pa
 from faceloom import revisions
 from faceloom.curation._analyse.store import digest
 from faceloom.curation._cut.videos import ENCODERS
-from faceloom.shards._format.storage import write_atomic
+from faceloom.shards._format.storage import read_bytes, write_atomic
+from faceloom.storage.location import location
 
 _REVISION = 1
 """Raise it if the same inputs give other files."""
@@ -36,7 +37,7 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
     key = digest([_REVISION, revisions.VIDEO, ENCODERS, inputs])
     first, stop = (find(earlier["key"], key, key=lambda cell: cell.as_py()) for find in (bisect_left, bisect_right))
     rows = {row["part"]: row for row in earlier.slice(first, stop - first).to_pylist()}
-    files = {part: _checked(Path(row["path"]), row["sha256"]) for part, row in rows.items()}
+    files = {part: _checked(location(row["path"]), row["sha256"]) for part, row in rows.items()}
     whole = {part: data for part, data in files.items() if data is not None}
     if whole.keys() != paths.keys():
         write()
@@ -48,7 +49,7 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
 
 def _checked(path: Path, sha256: str) -> bytes | None:
     try:
-        data = path.read_bytes()
+        data = read_bytes(path)
     except OSError:
         return None
     return data if _sha256(data) == sha256 else None

@@ -1,15 +1,18 @@
 """Finds the files that an export has of one clip, without reading its lists."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.exports.targets import ASIDE, Part
+from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import current, download
 
 
 def video_of(export: Path, clip_id: str) -> Path | None:
     """The video that the trainer gets of this sample, even if it is set aside; None if ``export`` has none, or is none.
 
-    Raises :class:`UserError` if the record of the export is damaged.
+    Of a remote export, this is a copy in the scratch folder. Raises :class:`UserError` if its record is damaged.
     """
     return _file_of(export, "video", clip_id)
 
@@ -27,4 +30,11 @@ def _file_of(export: Path, part: Part, clip_id: str) -> Path | None:
     if part not in target.parts or Path(clip_id).name != clip_id:
         return None
     name = target.file(part, clip_id)
-    return next((path for path in (export / name, export / ASIDE / name) if path.is_file()), None)
+    paths = export / name, export / ASIDE / name
+    if not is_remote(export):
+        return next((path for path in paths if path.is_file()), None)
+    for path in paths:
+        with suppress(FileNotFoundError):
+            download(path, copy := current().scratch.file(path.suffix))
+            return copy
+    return None

@@ -9,15 +9,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.exports._aside import BROUGHT_BACK, follow_drops
+from faceloom.curation.exports._clip_files import remove_files
 from faceloom.curation.exports._edits import EditedConfiguration, keep_edited_lists, keep_edited_texts
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._recaptioning import follow_captions, undo_interrupted
 from faceloom.curation.exports._references.losing import LOST, clips_that_lose
 from faceloom.curation.exports._references.samples import Chosen
-from faceloom.curation.exports._takedown import remove_files
 from faceloom.curation.exports.loaders import LTX2, NEMO, NEMO_TRIPLETS
 from faceloom.curation.exports.outcomes import (
     SET_ASIDE,
+    _read_fragments,
     committed_parts,
     fragment_path,
     read_fragment,
@@ -28,8 +29,9 @@ from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.host._plural import counted
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME
+from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.left_out import reasons_of
-from faceloom.shards._format.storage import write_table
+from faceloom.shards._format.storage import file_names, write_table
 
 
 @dataclass(frozen=True)
@@ -98,7 +100,7 @@ def follow(
     if moved_here:
         begin()
     reasons = {}
-    if (dataset / DECISIONS_NAME).exists() or (out / ASIDE).exists():
+    if has_file(dataset, DECISIONS_NAME) or ASIDE in file_names(out):
         left_out = SampleTable(dataset).left_out()
         reasons = reasons_of(left_out.filter(pc.is_null(left_out["instead"])))  # copies depend on what is cut
     moved = follow_drops(out, target, done, reasons, begin)
@@ -128,10 +130,12 @@ def remove_borrowers(
         write_table(fragment_path(out, part), pa.Table.from_pylist(rows, fragment.schema))
     write_lists_of(out, target, lengths, done)
     lost = {
-        row["clip_id"]: row for part in done for row in read_fragment(out, part).to_pylist() if row["message"] == LOST
+        row["clip_id"]: row
+        for _, table in _read_fragments(out, done)
+        for row in table.filter(pc.equal(table["message"], LOST)).to_pylist()
     }
     copies = keep_edited_texts(out, target, lost.values())
-    remove_files(out, target, lost.__contains__, packed=False)
+    remove_files(out, target, lost.__contains__, packed=False, among=lost)
     return copies
 
 

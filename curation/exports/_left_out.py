@@ -3,26 +3,31 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.curation.exports._aside import follow_drops
+from faceloom.curation.exports._clip_files import remove_files
 from faceloom.curation.exports._references.losing import LOST
-from faceloom.curation.exports._takedown import remove_files
 from faceloom.curation.exports.outcomes import (
+    _read_fragments,
     fragment_path,
     is_drop,
     is_left_out_by_dataset,
     is_set_aside,
-    read_fragment,
     without_files,
 )
 from faceloom.curation.exports.targets import Target
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.left_out import despite, reasons_of
 from faceloom.shards._format.storage import write_table
+from faceloom.storage.location import is_remote
 
-_Row = dict[str, object]
+STATE = ["clip_id", "outcome", "message"]
+"""The columns that say whether a clip is settled."""
+_Row = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -47,9 +52,9 @@ class Changes:
             return
         follow_drops(out, target, parts, self.reasons)  # a reviewer may be at work during the run
         # Also of clips that a killed run has cut, but not committed. Rows come last, so that a kill here is made up for.
-        remove_files(out, target, self._goes, packed=bool(self.outdated))
-        for part in self.outdated:
-            fragment = read_fragment(out, part)
+        if self.outdated or not is_remote(out):
+            remove_files(out, target, self._goes, packed=bool(self.outdated))
+        for part, fragment in _read_fragments(out, sorted(self.outdated)):
             rows = _updated(fragment.to_pylist(), self.reasons, self.chosen)
             write_table(fragment_path(out, part), pa.Table.from_pylist(rows, fragment.schema))
 
@@ -72,30 +77,31 @@ def find_changes(
     missing = set()
     if better := set(left_out["instead"].combine_chunks().flatten().to_pylist()):
         missing = set() if wanted is None else better - wanted
-        for part in done:
-            rows = (row for row in read_fragment(out, part).to_pylist() if row["clip_id"] in better)
-            missing |= {
-                row["clip_id"] for row in rows if row["outcome"] != "exported" and not is_left_out_by_dataset(row)
-            }
+        for _, fragment in _read_fragments(out, done, STATE):
+            rows = (row for row in _unexported(fragment) if row["clip_id"] in better)
+            missing |= {row["clip_id"] for row in rows if not is_left_out_by_dataset(row)}
     reasons = reasons_of(despite(left_out, pa.array(missing, pa.string())))
     outdated, lacking = set(), set()
-    for part in done:
-        fragment = read_fragment(out, part)
-        if not reasons and chosen is None and fragment["message"].null_count == len(fragment):
-            continue
-        had = fragment.to_pylist()
+    for part, fragment in _read_fragments(out, done):
+        ids = fragment["clip_id"].to_pylist()
+        named = [at for at, clip in enumerate(ids) if clip in reasons or (wanted is not None and clip not in wanted)]
+        had = fragment.take(named).to_pylist() if named else []
         if _updated(had, reasons, wanted) != had:
             outdated.add(part)
-        is_back = any(_is_back(row, reasons) for row in had)
-        if is_back or (chosen is not None and not {row["clip_id"] for row in had}.issuperset(chosen[part])):
+        is_back = any(_is_back(row, reasons) for row in _unexported(fragment))
+        if is_back or (chosen is not None and not set(ids).issuperset(chosen[part])):
             lacking.add(part)
     return Changes(reasons, frozenset(outdated), frozenset(lacking), wanted)
 
 
-def settled(out: Path, part: int, reasons: Mapping[str, str]) -> set[str]:
-    """The clips of ``part`` whose rows stay if others of it are cut. The export leaves out those with ``reasons``."""
-    rows = read_fragment(out, part).to_pylist() if fragment_path(out, part).is_file() else []
-    return {row["clip_id"] for row in rows if row["message"] != LOST and not _is_back(row, reasons)}
+def settled(fragment: pa.Table, reasons: Mapping[str, str]) -> set[str]:
+    """The clips whose rows stay if others of their part are cut. The export leaves out those with ``reasons``."""
+    again = {row["clip_id"] for row in _unexported(fragment) if row["message"] == LOST or _is_back(row, reasons)}
+    return set(fragment["clip_id"].to_pylist()) - again
+
+
+def _unexported(fragment: pa.Table) -> list[_Row]:
+    return list(fragment.select(STATE).filter(pc.not_equal(fragment["outcome"], "exported")).to_pylist())
 
 
 def _is_back(row: _Row, reasons: Mapping[str, str]) -> bool:

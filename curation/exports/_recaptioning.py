@@ -2,29 +2,36 @@
 
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain, groupby, islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
-from faceloom.curation.exports._edits import prompt_in
+from faceloom.curation.exports._edits import is_edited, prompt_in
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._given_caption import choose_caption
+from faceloom.curation.exports._mirror import OUTCOMES
 from faceloom.curation.exports._recipes import MUSUBI_LISTS
 from faceloom.curation.exports._spoken import said_in
+from faceloom.curation.exports._storage import find_bytes, find_files
 from faceloom.curation.exports._words import Transcript, differs_in_speech, prompt, with_references
-from faceloom.curation.exports.outcomes import SPOKEN, fragment_path, read_fragment
+from faceloom.curation.exports.outcomes import SPOKEN, _find_fragment, _open_fragments, fragment_path, read_fragment
 from faceloom.curation.exports.targets import Target
-from faceloom.curation.ledger import read_fragments
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import write_atomic, write_table
+from faceloom.shards._format.storage import map_parts, remove_files, write_atomic, write_table
 from faceloom.shards._format.trigger import with_trigger
-from faceloom.shards.dataset import ledger_path
 
-_JOURNAL = "outcomes/.rewriting"
-"""The part whose text files are being rewritten, and hashes of their new prompts. They tell ours from the user's."""
+_JOURNAL = ".rewriting"
+"""Begins the name of a file with hashes of the new prompts of a part's text files. They tell ours from the user's."""
+_FEW_PARTS = 16
+"""For so few, starting tasks takes longer than the work."""
 
 _Row = dict[str, Any]
 
@@ -69,53 +76,92 @@ def follow_captions(
 
     The caller holds the lease of ``out``, and writes its lists. Raises ``OSError`` and :class:`UserError`.
     """
-    done, parts, known = Recaptioned(), list(parts), SampleCaptions(dataset)
-    in_lists = bool(target.loader.lists) or any(out.glob(MUSUBI_LISTS))
-    ledgers = read_fragments([ledger_path(dataset, part) for part in parts], ["clip_id", "labels"])
-    for part, ledger in zip(parts, ledgers, strict=True):
-        fragment, samples = read_fragment(out, part), ledger.to_pylist()
-        captions = captions_for(known, part, samples, default)
-        rows = {row["clip_id"]: row for row in fragment.to_pylist()}
-        outdated = [
-            row
-            for clip, row in rows.items()
-            if row["outcome"] == "exported" and clip in captions and not has_caption(target, row, captions[clip])
-        ]
-        new = _renewed(dataset, part, target, lengths, outdated, captions)
-        texts = {clip: row["caption"] for clip, row in new.items() if row["caption"] != rows[clip]["caption"]}
-        files = {clip: out / target.file("caption", clip) for clip in texts if target.loader.beside}
-        for clip, file in list(files.items()):
-            if file.exists() and prompt_in(file) not in (rows[clip]["caption"], texts[clip]):
-                done.edited.append(files.pop(clip))
-                if not in_lists:  # its row goes on saying that the trainer does not get the caption
-                    del new[clip], texts[clip]
-        if not new:
-            continue
+    in_lists = bool(target.loader.lists or find_files(out, MUSUBI_LISTS))
+    rewrite = partial(_rewrite, dataset.absolute(), out.absolute(), target, lengths, in_lists)
+    outdated = _find_outdated(dataset, out, target, default, list(parts))
+    first = list(islice(outdated, _FEW_PARTS))
+    if len(first) < _FEW_PARTS:
+        done = [rewrite(each, before_change) for each in first]
+    else:
         before_change()
-        hashes = [_hash(clip, texts[clip]) for clip in files]
-        write_atomic(out / _JOURNAL, json.dumps({"part": part, "hashes": hashes}).encode())
-        for clip, file in files.items():
-            _write(file, texts[clip])
+        done = list(map_tasks(rewrite, chain(first, outdated), "block"))
+    return Recaptioned(sum(changed for changed, _ in done), [out / name for _, edited in done for name in edited])
+
+
+def _find_outdated(
+    dataset: Path, out: Path, target: Target, default: str, parts: Sequence[int]
+) -> Iterator[tuple[int, dict[str, str]]]:
+    """Each part whose exported clips need other captions, with these captions by clip id."""
+    table, columns = SampleTable(dataset), ["part", "clip_id", "caption", "caption_from"]
+    read = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample"])
+    batches, trigger = table.batches(columns, "stored", parts), table.sources.captions.trigger
+    samples = (each for batch in batches for each in zip(*batch.to_pydict().values(), strict=True))
+    for part, own in groupby(samples, itemgetter(0)):
+        captions = {
+            clip: with_trigger(choose_caption(text, source, default), trigger) if text else default
+            for _, clip, text, source in own
+        }
+        rows = (row for row in read(part).to_pylist() if row["outcome"] == "exported" and row["clip_id"] in captions)
+        if clips := [row["clip_id"] for row in rows if not has_caption(target, row, captions[row["clip_id"]])]:
+            yield part, {clip: captions[clip] for clip in clips}
+
+
+def _rewrite(
+    dataset: Path,
+    out: Path,
+    target: Target,
+    lengths: Lengths,
+    in_lists: bool,
+    outdated: tuple[int, dict[str, str]],
+    before_change: Callable[[], None] = lambda: None,
+) -> tuple[int, list[str]]:
+    """Returns the number of the part's prompts that have changed, and the text files that the user has edited."""
+    part, captions = outdated
+    fragment = read_fragment(out, part)
+    rows = {row["clip_id"]: row for row in fragment.to_pylist()}
+    new = _renewed(dataset, part, target, lengths, [rows[clip] for clip in captions], captions)
+    texts = {clip: row["caption"] for clip, row in new.items() if row["caption"] != rows[clip]["caption"]}
+    files = {clip: out / target.file("caption", clip) for clip in texts if target.loader.beside}
+
+    def for_each_file(do: Callable[[str], object]) -> dict[str, object]:
+        clips = list(files)
+        return dict(zip(clips, map_parts(out, lambda at: do(clips[at]), range(len(clips))), strict=True))
+
+    found = for_each_file(lambda clip: is_edited(files[clip], rows[clip]["caption"], texts[clip]))
+    for clip in (edited := [clip for clip in found if found[clip]]):
+        del files[clip]
+        if not in_lists:  # its row goes on saying that the trainer does not get the caption
+            del new[clip], texts[clip]
+    if new:
+        before_change()
+        journal, hashes = out / OUTCOMES / f"{_JOURNAL}-{part}", [_hash(clip, texts[clip]) for clip in files]
+        write_atomic(journal, json.dumps({"part": part, "hashes": hashes}).encode())
+        for_each_file(lambda clip: _write(files[clip], texts[clip]))
         schema = fragment.schema
         for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
             schema = schema.append(column)
         write_table(fragment_path(out, part), pa.Table.from_pylist([*(rows | new).values()], schema))
-        (out / _JOURNAL).unlink()
-        done.changed += len(texts)
-    return done
+        remove_files([journal])
+    return len(texts), [target.file("caption", clip) for clip in edited]
 
 
 def undo_interrupted(out: Path, target: Target) -> None:
     """Give the text files that a killed run has rewritten the prompts of their rows. The caption may be another by now."""
-    if not (out / _JOURNAL).is_file():
-        return
-    journal = json.loads((out / _JOURNAL).read_bytes())
-    part, hashes = journal["part"], set(journal["hashes"])
-    for row in read_fragment(out, part).to_pylist() if hashes and fragment_path(out, part).is_file() else ():
+    list(
+        map_tasks(
+            partial(_undo, out.absolute(), target), find_files(out.absolute() / OUTCOMES, f"{_JOURNAL}*"), "block"
+        )
+    )
+
+
+def _undo(out: Path, target: Target, path: Path) -> None:
+    journal = json.loads(find_bytes(path) or "{}")  # a repeated task may find none
+    hashes = set(journal.get("hashes", ()))
+    for row in _find_fragment(out, journal["part"]).to_pylist() if hashes else ():
         file = out / target.file("caption", row["clip_id"])
         if row["outcome"] == "exported" and _hash(row["clip_id"], prompt_in(file)) in hashes:
             _write(file, row["caption"])
-    (out / _JOURNAL).unlink()
+    remove_files([path])
 
 
 def _renewed(
@@ -145,6 +191,6 @@ def _hash(clip: str, text: str | None) -> str:
 def _write(file: Path, text: str) -> None:
     """Write the prompt beside a video. What else a JSON file says stays."""
     if file.suffix == ".json":
-        known = json.loads(file.read_bytes()) if file.exists() else {}
+        known = json.loads(find_bytes(file) or "{}")
         text = json.dumps(known | {"caption": text}, ensure_ascii=False)
     write_atomic(file, text.encode())

@@ -8,12 +8,13 @@ import itertools
 import json
 import math
 import zlib
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._sizes import Size, area, spelled
+from faceloom.curation.exports._storage import find_bytes
 from faceloom.shards._format.storage import write_atomic
 
 
@@ -22,7 +23,7 @@ class Contents:
     """What an export holds."""
 
     out: Path
-    """Absolute."""
+    """As the trainer sees it."""
     videos: Path
     lengths: Lengths
     fps: int
@@ -34,8 +35,9 @@ class Contents:
     """Of the sides of the trainer's buckets."""
     voices: bool = False
     """Whether clips come with their person's voice from another clip."""
-    clips: Mapping[tuple[Size, int], Sequence[Mapping[str, object]]] = field(default_factory=dict)
-    """The row of each in a list of musubi-tuner, by size and frames."""
+    buckets: Collection[tuple[Size, int]] = ()
+    """The sizes and frames that clips have."""
+    subfolders: bool = False
 
     @property
     def frames(self) -> int:
@@ -58,8 +60,8 @@ def write_settings(path: Path, text: str) -> None:
     def heading(body: bytes) -> bytes:
         return f"# Written by Faceloom ({zlib.crc32(body):08x}). Once you edit this file, it is left alone.".encode()
 
-    if path.exists():
-        first, _, body = path.read_bytes().partition(b"\n")
+    if (found := find_bytes(path)) is not None:
+        first, _, body = found.partition(b"\n")
         if first != heading(body):
             return
     write_atomic(path, heading(text.encode()) + b"\n" + text.encode())
@@ -120,12 +122,18 @@ def ltx2_sizes(export: Contents) -> str:
     return f"--resolution-buckets '{';'.join(buckets)}'"
 
 
+def name_bucket(size: Size, frames: int, lengths: Lengths) -> tuple[str, str]:
+    """The names of a bucket of musubi-tuner and of its list."""
+    bucket = spelled([size]) + f"x{frames}" * (len(lengths) > 1)
+    return bucket, f"musubi_{bucket}.jsonl"
+
+
 def musubi(export: Contents) -> Mapping[str, str]:
     """One dataset if the clips have one length, and the buckets of one resolution include all sizes.
 
     Otherwise each size in each length is a dataset with a list: several ``target_frames`` in one would train on the beginning
     of a long clip once for each. Videos always go to buckets of the resolution's area, whatever ``enable_bucket`` and
-    ``bucket_no_upscale`` say. Only lists can name references.
+    ``bucket_no_upscale`` say. Only lists can name references, or videos in subfolders.
     """
 
     def dataset(resolution: Size, frames: int, source: str, cache: Path) -> str:
@@ -138,13 +146,11 @@ def musubi(export: Contents) -> Mapping[str, str]:
     step, cache, several = export.multiple, export.out / "cache", len(export.lengths) > 1
     for resolution in export.sizes:
         has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
-        if not export.clips or (has_all and not several and not export.voices):
+        if not export.buckets or (has_all and not (several or export.voices or export.subfolders)):
             source = f"video_directory = {_quoted(export.videos)}"
             return {DATASET: files[DATASET] + dataset(resolution, export.frames, source, cache)}
-    for size, frames in filter(export.clips.__contains__, itertools.product(export.sizes, export.lengths)):
-        bucket = spelled([size]) + f"x{frames}" * several
-        name = f"musubi_{bucket}.jsonl"
-        files[name] = "".join(json_line(row) + "\n" for row in export.clips[size, frames])
+    for size, frames in filter(export.buckets.__contains__, itertools.product(export.sizes, export.lengths)):
+        bucket, name = name_bucket(size, frames, export.lengths)
         files[DATASET] += dataset(size, frames, f"video_jsonl_file = {_quoted(export.out / name)}", cache / bucket)
     return files
 

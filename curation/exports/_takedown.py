@@ -1,20 +1,21 @@
 """Removes from an export what was taken down from its dataset. No source is read, and no video is cut."""
 
-import shutil
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.exports._aside import clip_files, clip_folders
+from faceloom.curation.exports._clip_files import recover, remove_files
 from faceloom.curation.exports._edits import COPIES
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._references.losing import clips_that_lose, marked_as_lost
 from faceloom.curation.exports._references.origins import KINDS, has_origins
 from faceloom.curation.exports._references.samples import kept_samples
+from faceloom.curation.exports._storage import find_files
 from faceloom.curation.exports.outcomes import (
+    _read_fragments,
     committed_parts,
     drivers_of,
     fragment_path,
@@ -26,12 +27,13 @@ from faceloom.curation.exports.outcomes import (
     write_lists_of,
 )
 from faceloom.curation.exports.targets import ASIDE, Target
-from faceloom.curation.ledger import read_fragments
 from faceloom.runtime import logs
+from faceloom.shards._format import storage
 from faceloom.shards._format.left_out import read_left_out
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
-from faceloom.shards._format.storage import remove_temporaries, write_table
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards._format.storage import file_names, remove_temporaries, write_table
+from faceloom.storage.location import is_remote
 
 
 @dataclass(frozen=True)
@@ -54,11 +56,13 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
     taken_down, losses = kept_out(dataset), []
     out_still = _values(read_left_out(dataset), "clip_id")
     losing = clips_that_lose(dataset, out, parts)
-    ids = kept_samples(dataset, parts, pa.schema({"clip_id": pa.string()})) if (out / ASIDE).exists() else ()
+    ids = kept_samples(dataset, parts, pa.schema({"clip_id": pa.string()})) if ASIDE in file_names(out) else ()
     samples = {clip for table in ids for clip in _values(table, "clip_id")}
-    for part in committed_parts(out, parts):
-        (ledger,) = read_fragments([ledger_path(dataset, part)], list(COLUMNS))
-        ledger, rows = taken_down.without(ledger), read_fragment(out, part)
+    done = committed_parts(out, parts)
+    for (part, rows), (_, stored) in zip(
+        _read_fragments(out, done), fragments(dataset, list(COLUMNS), done), strict=True
+    ):
+        ledger = taken_down.without(stored)
         bereft = losing.get(part, frozenset()) | _bereft_aside(rows, samples)
         stays = pc.is_in(rows["clip_id"], pa.array(_values(ledger, "clip_id") - bereft, pa.string()))
         left, gone = rows.filter(stays), rows.filter(pc.invert(stays))
@@ -70,7 +74,7 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
         # A copy that stays takes the place of a better one that goes.
         cut_again = cut_again or any(
             is_left_out_by_dataset(row) and not is_drop(row["message"]) and row["clip_id"] not in out_still
-            for row in left.to_pylist()
+            for row in left.filter(pc.is_valid(left["message"])).to_pylist()
         )
         if cut_again or len(gone):
             lost = rows if cut_again else gone
@@ -83,7 +87,7 @@ def _bereft_aside(rows: pa.Table, samples: Collection[str]) -> set[str]:
     """The clips that are set aside and among ``samples``, while their reference image or voice is from none of these."""
     return {
         row["clip_id"]
-        for row in (rows.to_pylist() if samples and has_origins(rows) else ())
+        for row in (rows.filter(pc.is_valid(rows["stage"])).to_pylist() if samples and has_origins(rows) else ())
         if is_set_aside(row) and row["clip_id"] in samples
         for kind in KINDS
         if row[f"{kind}_sample"] is not None and row[f"{kind}_sample"] not in samples
@@ -98,14 +102,14 @@ def remove_losses(
     An ``unfinished`` export also loses the files of clips that it has not committed, because nothing says whose they are.
     """
     gone = {clip for loss in losses for clip in loss.clips}
-    known = _known(out, parts)
-    remove_files(out, target, lambda clip: clip in gone or (unfinished and clip not in known), packed=bool(losses))
-    for path in out.glob(COPIES) if losses else ():
-        path.unlink()
+    if unfinished:
+        remove_uncommitted(out, target, parts)
+    remove_files(out, target, gone.__contains__, packed=bool(losses), among=gone)
+    storage.remove_files(find_files(out, COPIES) if losses else [])
     # Rows go after their files, so that an interrupted removal finds the same losses again.
     for loss in losses:
         if loss.cut_again:
-            fragment_path(out, loss.part).unlink()
+            storage.remove_files([fragment_path(out, loss.part)])
         else:
             rows = marked_as_lost(read_fragment(out, loss.part), loss.bereft)
             left = rows.filter(pc.invert(pc.is_in(rows["clip_id"], pa.array(loss.clips - loss.bereft, pa.string()))))
@@ -118,30 +122,14 @@ def remove_losses(
     write_lists_of(out, target, frames, committed_parts(out, parts))
 
 
-def remove_files(out: Path, target: Target, goes: Callable[[str], bool], *, packed: bool) -> None:
-    """Delete the files of each clip whose id ``goes``, also those set aside and those in the trainer's caches.
-
-    If ``packed``, all packed caches go too.
-    """
-    for folder in target.packed_caches if packed else ():
-        for of_model in (out / folder).glob("*/"):
-            shutil.rmtree(of_model)  # the trainer fills it again
-    for root in (out, out / ASIDE):
-        for folder in clip_folders(root, target):
-            remove_temporaries(root / folder)
-        for clip, name in clip_files(root, target):
-            if goes(clip):
-                (root / name).unlink()
-
-
 def remove_uncommitted(out: Path, target: Target, parts: int) -> None:
-    """Delete the files of the clips that have no row."""
-    known = _known(out, parts)
+    """Delete the files of the clips that have no row. This lists the whole export."""
+    if is_remote(out):
+        recover(out, target, always=True)
+        return
+    tables = _read_fragments(out, committed_parts(out, parts), ["clip_id"])
+    known = {clip for _, rows in tables for clip in _values(rows, "clip_id")}
     remove_files(out, target, lambda clip: clip not in known, packed=False)
-
-
-def _known(out: Path, parts: int) -> set[str]:
-    return {clip for part in committed_parts(out, parts) for clip in _values(read_fragment(out, part), "clip_id")}
 
 
 def _driven_by(taken_down: KeptOut, rows: pa.Table, corpora: Iterable[str]) -> bool:

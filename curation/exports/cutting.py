@@ -48,12 +48,12 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
-from faceloom.shards._format.storage import replacement, write_atomic
+from faceloom.shards._format.storage import make_folder, replacement, write_atomic
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
-from faceloom.storage.location import AnyPath, location
-from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
 
@@ -143,7 +143,9 @@ class ClipCutter:
         cv2.setNumThreads(1)  # the workers already run in parallel
         self._root = location(root)
         self._target = target
-        self._out = Path(out)
+        self._attempts, self._export = Attempts(storage), location(out)
+        # Encoders need local files.
+        self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
         self._lengths = tuple(map(target.written, parse_frames(frames)))
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
         self._shapes, self._earlier, self._max_repeated_share = shapes, earlier, max_repeated_share
@@ -157,6 +159,15 @@ class ClipCutter:
         """Write all files of the clip. There is no payload."""
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit), None
+        names = self._target._files(kept.clip_id)
+        try:
+            with self._attempts.in_use():
+                return self._cut(kept, names), None
+        finally:
+            for name in names if is_remote(self._export) else ():
+                (self._out / name).unlink(missing_ok=True)
+
+    def _cut(self, kept: KeptClip, names: list[str]) -> Cut:
         clock, target = StepClock(), self._target
         source = self._sources.open(kept.clip)
         try:
@@ -165,6 +176,8 @@ class ClipCutter:
                 if kept.one_voice:
                     raise UnfitError(other_voice)
                 kept = replace(kept, said=None)
+            for name in names:
+                make_folder((self._out / name).parent)
             with clock.step("sound"):
                 track = None if target.track is None else self._sound(take, 0, *target.track)
                 if "sound" in target.parts:
@@ -190,17 +203,22 @@ class ClipCutter:
                 kept = replace(kept, caption=text, said=said)
                 if target.loader.beside:
                     self._write_caption(replace(take, kept=kept), origins)
-            return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption), None
+            with clock.step("upload"):
+                for name in names if is_remote(self._export) else ():
+                    if (self._out / name).exists():
+                        upload(self._out / name, self._export / name)
+            return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
         except UnfitError as error:
-            return Cut(kept, unfit=str(error)), None
+            return Cut(kept, unfit=str(error))
         except Exception as error:
             of_item = isinstance(error, VideoError | DamageError | SourceChangedError | FetchError)
             message = source.told(message_of(error))
-            return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item)), None
+            return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item))
 
     def _close(self) -> None:
         self._sources.close()
         self._taker.close()
+        self._attempts.close()
 
     def _path(self, part: Part, kept: KeptClip) -> Path:
         return self._out / self._target.file(part, kept.clip_id)
@@ -481,9 +499,12 @@ def _write_wav(path: Path, sound: NDArray[np.float32], rate: int) -> None:
 def write_black(out: AnyPath, fps: int, frames: int) -> None:
     """Write the black video that stands for body poses in exports that a released version began, 480×720."""
     out = location(out)
-    with _video(out / BLACK, fps, _USUAL) as video:
+    local = current().scratch.file(".mp4") if is_remote(out) else out / BLACK
+    with _video(local, fps, _USUAL) as video:
         for _ in range(frames):
             video.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
+    if is_remote(out):
+        upload(local, out / BLACK)
 
 
 def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:

@@ -2,8 +2,10 @@
 
 import json
 import re
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -12,6 +14,7 @@ from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
+from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
 from faceloom.curation.exports.plan import ExportPlan
@@ -19,6 +22,7 @@ from faceloom.curation.exports.rows import Row
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
 from faceloom.shards._format.left_out import DROPPED, IS_COPY
+from faceloom.storage.location import is_remote
 
 _REASONS = 10
 _EMPTY = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
@@ -74,10 +78,18 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         arguments = plan.target.printed(plan.out, frames, sorted(sizes))
         if "pose" in plan.target.parts and not plan.target.skeleton:
             yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
+        if is_remote(plan.out):
+            yield _how_to_fetch(plan.out)
         if arguments:
             yield f"for the trainer: {arguments}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
         yield from audio_notes(plan, counts["exported"], with_words, in_chinese)
+
+
+def _how_to_fetch(out: Path) -> str:
+    place = as_trainer_sees(out)
+    example = f", such as with: aws s3 sync {shlex.quote(str(out))} {place}" * str(out).startswith("s3://")
+    return f"trainers read local files: mount or download it as ./{place} where you start the trainer{example}"
 
 
 def empty_note(outcomes: Iterable[pa.Table]) -> list[str]:

@@ -15,6 +15,7 @@ from faceloom.curation.exports.rows import Fault, Row, beside, listed
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.errors import UserError
 from faceloom.shards._format.left_out import DROPPED
+from faceloom.shards._format.storage import read_bytes
 from faceloom.storage.location import AnyPath, location
 
 _LISTS = (".json", ".jsonl", ".csv")
@@ -217,7 +218,7 @@ def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None
     """Frames and rate of an export for ``trainer`` in ``folder``; None if there is none, or if it has the model's rate."""
     folder = location(folder)
     try:
-        record: Any = json.loads((folder / "export.json").read_bytes())
+        record: Any = json.loads(read_bytes(folder / "export.json"))
         if record["trainer"] == trainer:
             frames, shorter = int(record["frames"]), tuple(map(int, record.get("shorter", ())))
             return (*shorter, frames) if shorter else frames, record.get("fps")

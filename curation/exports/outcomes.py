@@ -1,22 +1,28 @@
 """What became of each kept clip in an export: a Parquet fragment per part of the dataset, which commits that part."""
 
+import io
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import reduce
 from pathlib import Path
+from typing import BinaryIO
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation.exports._frames import Lengths, parse_frames
+from faceloom.curation.exports._mirror import OUTCOMES, mirror
 from faceloom.curation.exports._references import origins
+from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.targets import Target, write_lists
+from faceloom.curation.exports.targets import Target, _Listed, _write_lists
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.shards._format.left_out import DROPPED, REASONS
-from faceloom.shards._format.storage import write_table
+from faceloom.shards._format.storage import parquet_source, part_numbers, write_table
 from faceloom.shards.dataset import part_name
-from faceloom.storage.location import AnyPath, location
+from faceloom.storage.location import AnyPath, is_remote, location
 
 SCHEMA = pa.schema(
     [
@@ -60,13 +66,12 @@ def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
 def fragment_path(out: AnyPath, part: int) -> Path:
     """The fragment of one part of the dataset."""
     out = location(out)
-    return out / "outcomes" / f"{part_name(part)}.parquet"
+    return out / OUTCOMES / f"{part_name(part)}.parquet"
 
 
 def committed_parts(out: AnyPath, parts: int) -> list[int]:
     """Those of so many ``parts`` that have a fragment."""
-    out = location(out)
-    return [part for part in range(parts) if fragment_path(out, part).is_file()]
+    return [part for part in part_numbers(location(out) / OUTCOMES) if part < parts]
 
 
 def write_fragment(
@@ -85,7 +90,7 @@ def write_fragment(
     :data:`SPOKEN`.
     """
     out = location(out)
-    before = read_fragment(out, part) if fragment_path(out, part).is_file() else SCHEMA.empty_table()
+    before = _find_fragment(out, part)
     rows = {row["clip_id"]: row for row in before.to_pylist()}
     for cut in cuts:
         failure = cut.failure
@@ -126,26 +131,65 @@ def drivers_of(fragment: pa.Table) -> dict[str, str] | None:
 
 def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
     """The fragments in the dataset's order. Raises :class:`UserError` that names one that cannot be read."""
-    out = location(out)
-    for part in range(parts):
-        yield read_fragment(out, part)
+    for _, table in _read_fragments(location(out), range(parts)):
+        yield table
 
 
 def read_fragment(out: AnyPath, part: int) -> pa.Table:
     """The fragment of one part. Raises :class:`UserError` if it cannot be read."""
-    path = fragment_path(location(out), part)
+    return _parse(location(out), part, None)
+
+
+def _find_fragment(out: Path, part: int) -> pa.Table:
+    """The same, but without rows if the part is not committed."""
+    data = find_bytes(fragment_path(out, part))
+    return SCHEMA.empty_table() if data is None else _parse(out, part, io.BytesIO(data))
+
+
+def _open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
+    """A function that reads the ``columns`` that a part's fragment has. It makes no request for a committed part."""
+    copies = _mirror(out) if is_remote(out) else {}
+    return lambda part: _parse(out, part, copies.get(part), columns)
+
+
+def _read_fragments(
+    out: Path, parts: Iterable[int] | None = None, columns: list[str] | None = None
+) -> Iterator[tuple[int, pa.Table]]:
+    """Each of ``parts``, by default each that is committed, with the ``columns`` that its fragment has."""
+    wanted = None if parts is None else list(parts)
+    copies = _mirror(out) if is_remote(out) and (wanted is None or len(wanted) > 1) else {}
+    if wanted is None:
+        wanted = sorted(copies) if is_remote(out) else part_numbers(out / OUTCOMES)
+    for part in counting(wanted, len(wanted), "block"):
+        yield part, _parse(out, part, copies.get(part), columns)
+
+
+def _find_clips(out: Path, **cells: str) -> Iterator[str]:
+    """The ids of the clips whose rows have any of these ``cells``."""
+    for _, rows in _read_fragments(out, None, ["clip_id", *cells]):
+        found = reduce(pc.or_kleene, (pc.equal(rows[name], value) for name, value in cells.items()))
+        yield from rows["clip_id"].filter(found).to_pylist()
+
+
+def _mirror(out: Path) -> dict[int, Path]:
     try:
-        return pq.read_table(path)
+        return mirror(out)
+    except OSError as error:
+        raise UserError(f"{out / OUTCOMES} cannot be read ({error}); run the same command again") from None
+
+
+def _parse(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
+    try:
+        with pq.ParquetFile(source or parquet_source(fragment_path(out, part)), pre_buffer=False) as file:
+            return file.read(columns, use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        reason = (str(error).splitlines() or [type(error).__name__])[0]
+        path, reason = fragment_path(out, part), (str(error).splitlines() or [type(error).__name__])[0]
         raise UserError(f"{path} cannot be read ({reason}); delete it and run the same command again") from None
 
 
 def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
     """Id and caption of each exported clip of these parts."""
-    out = location(out)
-    for part in parts:
-        table = read_fragment(out, part)
+    for _, table in _read_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
@@ -155,8 +199,7 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
     out = location(out)
     sizes: dict[str, tuple[int, int]] = {}
     distinct: dict[tuple[int, int], tuple[int, int]] = {}  # one tuple for millions of clips
-    for part in parts:
-        table = read_fragment(out, part)
+    for _, table in _read_fragments(out, parts):
         if _SIZE[0] not in table.column_names:
             return None
         rows = table.filter(pc.equal(table["outcome"], "exported"))
@@ -165,16 +208,14 @@ def exported_sizes(out: AnyPath, parts: Iterable[int]) -> dict[str, tuple[int, i
     return sizes
 
 
-def _frames_by_clip(out: Path, parts: Iterable[int]) -> dict[str, int]:
-    """The frames of each exported clip of these parts, by its id, in an export with several lengths."""
-    tables = (read_fragment(out, part).select(["clip_id", "frames"]).drop_null() for part in parts)
-    return {row["clip_id"]: row["frames"] for table in tables for row in table.to_pylist()}
-
-
 def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: Sequence[int]) -> None:
     """Write the trainer's lists and settings for the exported clips of these parts."""
     out = location(out)
-    frames_of = _frames_by_clip(out, parts) if len(parse_frames(frames)) > 1 else None
-    voices = (read_fragment(out, part).select(["clip_id", "voice_sample"]) for part in parts if target.names_references)
-    voiced = {clip for rows in voices for clip in rows.drop_null()["clip_id"].to_pylist()}
-    write_lists(out, target, frames, exported_clips(out, parts), exported_sizes(out, parts), frames_of, voiced)
+    _write_lists(out, target, parse_frames(frames), _list_clips(out, parts))
+
+
+def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[_Listed]:
+    for _, table in _read_fragments(out, parts, ["clip_id", "outcome", "caption", *_SIZE, "frames", "voice_sample"]):
+        for row in table.filter(pc.equal(table["outcome"], "exported")).to_pylist():
+            size = (row["width"], row["height"]) if "width" in row else None
+            yield _Listed(row["clip_id"], row["caption"], size, row.get("frames"), row.get("voice_sample") is not None)

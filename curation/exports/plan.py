@@ -17,7 +17,8 @@ from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
 from faceloom.curation.exports._following import Followed, follow, remove_borrowers
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
-from faceloom.curation.exports._left_out import find_changes, settled
+from faceloom.curation.exports._left_out import STATE, find_changes, settled
+from faceloom.curation.exports._mirror import update_catalogue
 from faceloom.curation.exports._recaptioning import captions_for
 from faceloom.curation.exports._references.choosing import Chooser
 from faceloom.curation.exports._references.losing import LOST, parts_to_cut_again
@@ -25,15 +26,23 @@ from faceloom.curation.exports._references.voices import OPTION, refuse_voices, 
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._spoken import own_words
+from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports._takedown import find_losses, remove_losses
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
-from faceloom.curation.exports.outcomes import committed_parts, fragment_path, is_drop, read_fragment
+from faceloom.curation.exports.outcomes import (
+    _find_clips,
+    _open_fragments,
+    _read_fragments,
+    committed_parts,
+    is_drop,
+)
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.runtime._runner import unwritable
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.presence import refuse_lost
@@ -41,15 +50,15 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.places import fragments
-from faceloom.shards._format.receipts import COLUMNS, kept_out, told_of
+from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out, read_receipts, told_of
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import make_folder, read_bytes
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes
 from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage.location import AnyPath, location
+from faceloom.storage.location import AnyPath, is_remote, location
 
 RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
@@ -86,6 +95,10 @@ class ExportRecord(SealedRecord):
     """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
     voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
     """Whether clips come with their person's voice from another clip."""
+    subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
+    """So many digits at the start of a clip's id name the subfolder of its files."""
+    takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
+    """How many receipts a remote export has followed. Only a new one is worth a listing of all its files."""
 
     @property
     def lengths(self) -> Lengths:
@@ -98,7 +111,9 @@ class ExportRecord(SealedRecord):
         target = target_of(self.trainer, self.fps)
         target = with_voices(target) if self.voice_references else target
         silent = target.together and self.crops is None
-        return replace(target, skeleton=self.skeleton, track=None if silent else target.track)
+        return replace(
+            target, skeleton=self.skeleton, track=None if silent else target.track, _digits=self.subfolder_digits
+        )
 
 
 @dataclass(frozen=True)
@@ -138,27 +153,61 @@ class ExportPlan:
 
     def blocks_left(self) -> Iterator[tuple[int, list[KeptClip]]]:
         """The clips that are left to cut in each part that is not done. Raises :class:`UserError` on a damaged dataset."""
-        config = recorded_config(DatasetRecord.load(self.dataset).config)
-        chooser = (
-            Chooser(self.dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
+        return self._plan_blocks(on_cluster=False)
+
+    def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
+        dataset, parts = self.dataset.absolute(), [part for part in range(self.parts) if part not in self.done]
+        config = recorded_config(DatasetRecord.load(dataset).config)
+        chooser = Chooser(dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
+        dropped = frozenset(clip for clip, reason in self._left_out.items() if is_drop(reason))
+        planner = _Planner(
+            dataset, self.record, config, kept_out(dataset), SampleCaptions(dataset), self.drivers, dropped
         )
-        dropped = {clip for clip, reason in self._left_out.items() if is_drop(reason)}
-        for part in range(self.parts):
-            if part not in self.done:
-                only = None if self.chosen is None else self.chosen[part]
-                hidden = dropped if chooser is None else chooser.barred(part)
-                clips = kept_clips(self.dataset, part, self.record.caption, self.drivers, only, hidden)
-                staying = settled(self.out, part, self._left_out)
-                clips = [clip for clip in clips if clip.clip_id not in staying]
-                if chooser is not None:
-                    candidates = chooser.candidates(part)
-                    clips = [replace(clip, _candidates=candidates[clip.clip_id]) for clip in clips]
-                if self.target.hears:
-                    reasons = unfit_audio(self.dataset, part, config)
-                    alone = not self.record.other_voices
-                    reasons |= shared_audio(self.dataset, part) if alone else {}
-                    clips = [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
-                yield part, [replace(clip, unfit=clip.unfit or self._left_out.get(clip.clip_id)) for clip in clips]
+        asked = (
+            (
+                part,
+                None if self.chosen is None else self.chosen[part],
+                None if chooser is None else chooser.barred(part),
+            )
+            for part in parts
+        )
+        planned = map_tasks(planner.plan, asked, "block", len(parts)) if on_cluster else map(planner.plan, asked)
+        committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, STATE)
+        for part, found in zip(parts, planned, strict=True):
+            staying = settled(read(part), self._left_out) if part in committed else set()
+            candidates = {} if chooser is None else chooser.candidates(part)
+            clips = [
+                replace(
+                    clip, unfit=clip.unfit or self._left_out.get(clip.clip_id), _candidates=candidates.get(clip.clip_id)
+                )
+                for clip in found
+                if clip.clip_id not in staying
+            ]
+            yield part, clips
+
+
+@dataclass(frozen=True)
+class _Planner:
+    """Reads the files of a part, on any node. It holds what is the same for all parts."""
+
+    dataset: Path
+    record: ExportRecord
+    config: CurationConfig
+    taken_down: KeptOut
+    captions: SampleCaptions
+    drivers: Drivers | None
+    dropped: frozenset[str]
+
+    def plan(self, asked: tuple[int, Collection[str] | None, Collection[str] | None]) -> list[KeptClip]:
+        """``asked`` has the part, the only clips to take, and the samples that lend no image: by default the dropped."""
+        (part, only, hidden), dataset, record = asked, self.dataset, self.record
+        hidden = self.dropped if hidden is None else hidden
+        clips = _read_clips(dataset, part, record.caption, self.drivers, only, hidden, self.taken_down, self.captions)
+        if not record.target.hears:
+            return clips
+        alone = not record.other_voices
+        reasons = unfit_audio(dataset, part, self.config) | (shared_audio(dataset, part) if alone else {})
+        return [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
 
 
 def prepare(
@@ -225,7 +274,8 @@ def _planned(
     selection, where, crops = record.selection, record.where, record.crops
     refuse_lost(dataset)
     record = _continued(dataset, base, out, record)
-    if (out / RECORD).is_file() and kept_out(dataset):
+    is_new = find_bytes(out / RECORD) is None
+    if not is_new and kept_out(dataset):
         with Lease(lease_path(out), "export"):
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
@@ -248,6 +298,11 @@ def _planned(
         record, done = record.model_copy(update={"complete": False}), done - again
         copies = _reopened(dataset, out, record, base.manifest.blocks, chosen)
         followed = replace(followed, copies=(*followed.copies, *copies))
+    samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
+    if chosen is not None:
+        samples = dict(enumerate(map(len, chosen)))
+    if is_new:
+        record = record.model_copy(update={"subfolder_digits": target._choose_digits(sum(samples.values()))})
     try:
         make_folder(out)
         record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's
@@ -257,9 +312,6 @@ def _planned(
             make_folder(out / folder)
     except OSError as error:
         raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
-    samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
-    if chosen is not None:
-        samples = dict(enumerate(map(len, chosen)))
     samples_done = sum(samples[part] for part in done)
     parts = base.manifest.blocks
     shapes = None if crops is None else Shapes(crops, config)
@@ -282,10 +334,9 @@ def _follow_review(dataset: Path, out: Path, record: ExportRecord, moved_here: b
     with Lease(lease_path(out), "export"):
         try:
             followed = follow(dataset, out, record.target, record.lengths, record.caption, parts, reopen, moved_here)
-            if reopened and not any(
-                LOST in read_fragment(out, part)["message"].to_pylist() for part in committed_parts(out, parts)
-            ):
+            if reopened and not any(_find_clips(out, message=LOST)):
                 record.write(out / RECORD)
+            update_catalogue(out)
         except OSError as error:
             raise unwritable(out, error) from None
     return followed
@@ -314,7 +365,7 @@ def _chosen(
         raise UserError(f"no kept clip meets: {where}")
     ledgers = fragments(dataset, ["clip_id"], range(base.manifest.blocks))
     chosen = tuple(meet.intersection(ledger["clip_id"].to_pylist()) for _, ledger in ledgers)
-    if any(set(read_fragment(out, part)["clip_id"].to_pylist()) != chosen[part] for part in done):
+    if any(set(rows["clip_id"].to_pylist()) != chosen[part] for part, rows in _read_fragments(out, done, ["clip_id"])):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
     return chosen
 
@@ -336,16 +387,20 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
     target, parts = record.target, base.manifest.blocks
 
     def is_whole() -> bool:
-        return record.complete and all(fragment_path(out, part).is_file() for part in range(parts))
+        return record.complete and len(committed_parts(out, parts)) == parts
 
     losses = find_losses(dataset, out, target, parts)
+    takedowns = len(read_receipts(dataset)) if is_remote(out) else 0
     try:
         if losses or not is_whole():
+            unfinished = not is_whole() and not (takedowns and takedowns == record.takedowns)
             record.model_copy(update={"complete": False}).write(out / RECORD)
-            remove_losses(out, target, record.lengths, parts, losses, unfinished=not is_whole())
+            remove_losses(out, target, record.lengths, parts, losses, unfinished=unfinished)
         forget_taken_down(dataset, out)
+        update_catalogue(out)
         complete = is_whole() and not any(loss.bereft for loss in losses)
-        record.model_copy(update={"dataset": base.checksum, "complete": complete}).write(out / RECORD)
+        state = {"dataset": base.checksum, "complete": complete, "takedowns": takedowns}
+        record.model_copy(update=state).write(out / RECORD)
     except OSError as error:
         raise UserError(
             f"cannot change {out}: {error.strerror}; free some space or fix its permissions, then run the same command again"
@@ -409,9 +464,13 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
 
 def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """The record of the earlier run in ``out``, or else ``record``. If the dataset has grown, the export follows it."""
-    if not out.exists() or (out.is_dir() and not any(out.iterdir())):
+    try:
+        names = file_names(out)
+    except OSError as error:
+        raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
+    if not names and not out.is_file():
         return record
-    if not (out / RECORD).is_file():
+    if RECORD not in names:
         raise UserError(f"{out} exists and is not an export; choose another --out")
     before = read_record(out)
     if before.dataset not in (record.dataset, *base.continues) and (since := told_of([dataset])):
@@ -422,10 +481,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
     before = before.model_copy(update={"caption": record.caption})  # the prompts follow
     if before.dataset in base.continues:
         before = before.model_copy(update={"dataset": record.dataset, "complete": False})
-    if (
-        before.model_copy(update={"complete": False, "skeleton": record.skeleton, "references": record.references})
-        != record
-    ):
+    own = {name: getattr(record, name) for name in ("skeleton", "references", "subfolder_digits", "takedowns")}
+    if before.model_copy(update={"complete": False, **own}) != record:
         sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"
         shape = (
             f" ({sizes}{f'; {before.crops.framing}' if before.crops else ''})" if before.crops != record.crops else ""
@@ -457,12 +514,24 @@ def kept_clips(
     No other clip has its ``reference.jpg`` from one that is ``hidden``.
     """
     dataset = location(dataset)
+    return _read_clips(dataset, part, caption, drivers, only, hidden, kept_out(dataset), SampleCaptions(dataset))
+
+
+def _read_clips(
+    dataset: Path,
+    part: int,
+    caption: str,
+    drivers: Drivers | None,
+    only: Collection[str] | None,
+    hidden: Collection[str],
+    taken_down: KeptOut,
+    known: SampleCaptions,
+) -> list[KeptClip]:
     (ledger,) = read_fragments([ledger_path(dataset, part)], _COLUMNS)
-    taken_down = kept_out(dataset)
     barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
     ledger = ledger.filter(pc.equal(ledger["outcome"], "kept"))
     rows = [row for row in taken_down.without(ledger).to_pylist() if only is None or row["clip_id"] in only]
-    captions = captions_for(SampleCaptions(dataset), part, rows, caption)
+    captions = captions_for(known, part, rows, caption)
     references = _references([row for row in rows if row["clip_id"] not in hidden])
     words = own_words(dataset, part, [row["clip_id"] for row in rows])
     turns: Counter[tuple[str, str]] = Counter()

@@ -1,29 +1,42 @@
-"""The run of an export on Ray. Workers write the videos, and the driver commits a part when all its clips are decided."""
+"""The run of an export on Ray. Workers write the videos, and a part is committed when all its clips are decided."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
+from typing import Any, cast
 
 import ray
 
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._left_out import find_changes, settled
+from faceloom.curation.exports._clip_files import changing, recover, remove_strays, remove_unfinished
+from faceloom.curation.exports._left_out import STATE, find_changes, settled
+from faceloom.curation.exports._mirror import update_catalogue
 from faceloom.curation.exports._takedown import remove_uncommitted
 from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
-from faceloom.curation.exports.outcomes import committed_parts, fragment_path, write_fragment, write_lists_of
-from faceloom.curation.exports.plan import RECORD, ExportPlan
+from faceloom.curation.exports.outcomes import (
+    _find_fragment,
+    _read_fragments,
+    committed_parts,
+    write_fragment,
+    write_lists_of,
+)
+from faceloom.curation.exports.plan import RECORD, ExportPlan, ExportRecord
 from faceloom.errors import UserError
+from faceloom.host._counting import showing_counts
 from faceloom.runtime._runner import Runner, unwritable
-from faceloom.runtime.engine import Engine
+from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
-from faceloom.shards._format.storage import remove_temporaries
-from faceloom.storage.transfers import current
+from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import StorageConfig, attempts, current
 from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
+_FEW_PARTS = 64
+"""The driver itself plans and commits fewer local parts, because starting tasks would take longer."""
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
 
@@ -40,6 +53,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
     ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
         self._plan, self._checksums, self._copied = plan, checksums, 0
+        self._on_cluster = False
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every clip that is left, then write the lists that the trainer reads.
@@ -52,28 +66,38 @@ class ExportRunner(Runner[KeptClip, Cut]):
 
     def _run(self, resources: Mapping[str, float] | None) -> bool:
         """Without ``resources``, this stops where a clip must be cut. Returns whether the export is complete."""
-        plan = self._plan
         with self._watch:
-            if not all(fragment_path(plan.out, part).is_file() for part in plan.done):
-                raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
-            if self._checksums is not None:
-                self._checksums.remove_unfinished_writes()
             try:
-                # Only when a better clip has been cut is it known whether its copy is needed.
-                while self._follow_dataset():
-                    if resources is None:
-                        return False
-                    self._forget_references()
+                return self._complete(resources)
+            except OSError as error:
+                raise unwritable(self._plan.out, error) from None
+
+    def _complete(self, resources: Mapping[str, float] | None) -> bool:
+        plan = self._plan
+        if not plan.done.issubset(committed_parts(plan.out, plan.parts)):
+            raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
+        if self._checksums is not None:
+            self._checksums.remove_unfinished_writes()
+        recover(plan.out, plan.target)
+        try:
+            # Only when a better clip has been cut is it known whether its copy is needed.
+            while self._follow_dataset():
+                if resources is None:
+                    return False
+                if plan.record.references and not is_remote(plan.out):
+                    # A clip that is cut again may get other references. No row would tell of the earlier ones.
+                    remove_uncommitted(plan.out, plan.target, plan.parts)
+                with changing(plan.out, plan.target), showing_counts(None):
                     self._engine(resources).run()
-                    self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
-            finally:
-                for folder in plan.target.folders:
-                    remove_temporaries(plan.out / folder)
-            self._watch.check()
-            if plan.target.black:
-                write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
-            write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
-            plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
+                self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
+        finally:
+            remove_unfinished(plan.out, plan.target)
+        self._watch.check()
+        if plan.target.black:
+            write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
+        write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
+        update_catalogue(plan.out)
+        plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
         return True
 
     def _follow_dataset(self) -> bool:
@@ -81,11 +105,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
         plan = self._plan
         changes = find_changes(plan.dataset, plan.out, plan.done, plan.chosen)
         self._watch.check()
-        try:
-            changes.apply(plan.out, plan.target, committed_parts(plan.out, plan.parts))
-        except OSError as error:
-            raise unwritable(plan.out, error) from None
-        staying = sum(len(settled(plan.out, part, changes.reasons)) for part in committed_parts(plan.out, plan.parts))
+        committed = committed_parts(plan.out, plan.parts)
+        changes.apply(plan.out, plan.target, committed)
+        staying = sum(len(settled(rows, changes.reasons)) for _, rows in _read_fragments(plan.out, committed, STATE))
         samples_done = min(staying, plan.samples)
         self._plan = replace(
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons
@@ -93,15 +115,6 @@ class ExportRunner(Runner[KeptClip, Cut]):
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done)
         return len(self._plan.done) < plan.parts
-
-    def _forget_references(self) -> None:
-        """A clip that is cut again may get other references. No row would tell of the earlier ones and their latents."""
-        plan = self._plan
-        try:
-            if plan.record.references:
-                remove_uncommitted(plan.out, plan.target, plan.parts)
-        except OSError as error:
-            raise unwritable(plan.out, error) from None
 
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""
@@ -118,16 +131,19 @@ class ExportRunner(Runner[KeptClip, Cut]):
     def _failed(self, kept: KeptClip, failure: Failure) -> Cut:
         return Cut(kept, failure)
 
-    def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> None:
-        plan, record = self._plan, self._plan.record
-        if self._checksums is not None:
-            self._checksums.write(part, cuts, settled(plan.out, part, plan._left_out))
-            self._copied += sum(cut._written.copied for cut in cuts if cut._written)
-        columns = plan.shapes is not None, bool(record.shorter), record.references, plan.target.speech is not None
-        write_fragment(plan.out, part, cuts, *columns)
+    def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
+        plan = self._plan
+        self._copied += sum(cut._written.copied for cut in cuts if cut._written)
+        dataset = None if self._checksums is None else self._checksums.dataset.absolute()
+        arguments = plan.out.absolute(), plan.record, part, cuts, dataset, current().config
+        if self._on_cluster:
+            return cast(ray.ObjectRef, _COMMIT_TASK.remote(*arguments))
+        _commit_part(*arguments)
+        return None
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         plan, pool = self._plan, WorkersConfig()
+        self._on_cluster = is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
@@ -136,7 +152,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         start = partial(worker.remote, *folders, *how)
         return self._one_pool(
             "export",
-            plan.blocks_left(),
+            plan._plan_blocks(on_cluster=self._on_cluster),
             start,
             "cut",
             pool,
@@ -145,6 +161,22 @@ class ExportRunner(Runner[KeptClip, Cut]):
             workers=size(resources),
             close=lambda actor: actor._close.remote(),
         )
+
+
+def _commit_part(
+    out: Path, record: ExportRecord, part: int, cuts: list[Cut], dataset: Path | None, storage: StorageConfig
+) -> None:
+    """Write the part's checksums into ``dataset``, if that is given, and last its fragment. This may be repeated."""
+    with attempts(storage):
+        if dataset is not None:
+            staying = set(_find_fragment(out, part)["clip_id"].to_pylist()) - {cut.clip.clip_id for cut in cuts}
+            Checksums.of(dataset).write(part, cuts, staying)
+        remove_strays(out, record.target, cuts)
+        columns = record.crops is not None, bool(record.shorter), record.references, record.target.speech is not None
+        write_fragment(out, part, cuts, *columns)
+
+
+_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_part)
 
 
 def _finish_without_cutting(plan: ExportPlan) -> bool:

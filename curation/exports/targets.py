@@ -6,14 +6,19 @@ one that is too short is dropped or shortened without a message.
 
 import json
 import shlex
-from collections.abc import Collection, Iterable, Iterator, Mapping
+import shutil
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal
+from tempfile import SpooledTemporaryFile
+from typing import IO, Any, Literal, NamedTuple
 
 from faceloom.curation.exports import _recipes, _sizes
 from faceloom.curation.exports._frames import Frames, Lengths, as_option, is_auto, parse_frames
 from faceloom.curation.exports._sizes import Size as Size
+from faceloom.curation.exports._storage import as_trainer_sees, find_files
 from faceloom.curation.exports.loaders import (
     AI_TOOLKIT,
     AI_TOOLKIT_AUDIO,
@@ -32,9 +37,10 @@ from faceloom.curation.exports.loaders import (
     Loader,
 )
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import write_atomic
+from faceloom.shards._format.storage import remove_files, write_atomic
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.storage.location import AnyPath, location
+from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.transfers import current
 
 Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice"]
 """What a model reads of a clip.
@@ -66,6 +72,8 @@ _AUTO_S = 2.6, 5.0
 """The shortest clip of ``--frames auto``, and its longest unless the usual one is longer. Motion and sync need a window of
 2.7 s, and a shot that is too long for one clip should soon have room for two."""
 _SAMPLE_SIZE = WIDTH, HEIGHT
+_FLAT_CLIPS = 5000
+_SPOOLED_BYTES = 1 << 22
 
 
 @dataclass(frozen=True)
@@ -128,6 +136,18 @@ class Target:
     """The same where the latents of many clips share a file."""
     pose_on_reference: bool = False
     """Whether the model lays the pose video over the reference image, which must therefore be of the clip's own shot."""
+    _digits: int = 0
+    """So many digits at the start of a clip's id name the subfolder of its files."""
+
+    def _choose_digits(self, clips: int) -> int:
+        """For a new export. Hubs and file browsers want under 10 000 entries in a folder, and most clips have two files."""
+        allowed = self.loader.lists or self.loader.subfolders or self.recipe is _recipes.musubi
+        return 0 if clips < _FLAT_CLIPS or not allowed else 2 if clips < 1_000_000 else 3
+
+    def _files(self, clip_id: str) -> list[str]:
+        """The paths of all files that a clip may have."""
+        absent = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
+        return [self.file(part, clip_id) for part in sorted(self.parts) if not absent.get(part)]
 
     @property
     def names_references(self) -> bool:
@@ -208,11 +228,12 @@ class Target:
         if self.size_arguments and not self._as_samples(sizes):
             own = self.size_arguments(self._contents(out, lengths, sizes))
             text = text.replace(self.sample_arguments, own) if self.sample_arguments else f"{text} {own}"
-        return text.format(out=shlex.quote(str(out.absolute())), frames=lengths[-1])
+        return text.format(out=shlex.quote(str(as_trainer_sees(out))), frames=lengths[-1])
 
     def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
         """What the user must do besides passing the :meth:`printed` arguments."""
         out = location(out)
+        out = as_trainer_sees(out) if is_remote(out) else out
         if self.loader == DIFFSYNTH and len(set(sizes)) > 1:
             return ["delete --height and --width from the trainer's script, or it crops all clips to that size"]
         if self.size_arguments is _recipes.videox_sizes and len(set(sizes)) > 1:
@@ -236,7 +257,7 @@ class Target:
         # An export without clips still gets valid files.
         present = tuple(sorted(set(sizes), key=lambda size: (-size[0], size[1]))) or next(iter(self.sizes.values()))
         family = _sizes.family(present, self.sizes) or present
-        places = out.absolute(), out.absolute() / self.folder
+        places = as_trainer_sees(out), as_trainer_sees(out) / self.folder
         return _recipes.Contents(*places, lengths, self.fps, present, family, self.multiple, "voice" in self.parts)
 
     @property
@@ -266,7 +287,8 @@ class Target:
         endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
         endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy"}
         beside = self.together or part in ("video", "caption")
-        return f"{self.folder if beside else part}/{clip_id}{endings.get(part, '.mp4')}"
+        subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
+        return f"{self.folder if beside else part}/{subfolder}{clip_id}{endings.get(part, '.mp4')}"
 
     def row(self, clip_id: str, caption: str) -> dict[str, Any]:
         """The row of a clip in the trainer's list."""
@@ -563,59 +585,92 @@ def write_lists(
     ``sizes`` has the size of each by its id; without it, all are 720×480. With several lengths, ``frames_of`` has that of
     each. The clips ``voiced`` have a voice, where not all need one. A configuration that the user has edited stays.
     """
-    out = location(out)
-    present: set[Size] = set()
-    lengths = parse_frames(frames)
-    by_bucket: dict[tuple[Size, int], list[dict[str, object]]] = {}
+    listed = (
+        _Listed(clip, prompt, sizes[clip] if sizes else None, frames_of[clip] if frames_of else None, clip in voiced)
+        for clip, prompt in clips
+    )
+    _write_lists(location(out), target, parse_frames(frames), listed)
 
-    def path_of(part: Part, clip_id: str) -> str:
-        return str(out.absolute() / target.file(part, clip_id))
 
-    def rows() -> Iterator[dict[str, Any]]:
-        for clip_id, caption in clips:
-            row = target.row(clip_id, caption)
-            if sizes:
-                present.add(sizes[clip_id])
-                if "width" in target.loader.constants:
-                    row["width"], row["height"] = sizes[clip_id]
-            yield row
+class _Listed(NamedTuple):
+    clip_id: str
+    prompt: str
+    size: Size | None
+    frames: int | None
+    voiced: bool
 
-    if target.loader.lists:
-        in_lines = target.listing.endswith(".jsonl")
 
-        def write(stream: Any) -> None:
-            stream.write(b"" if in_lines else b"[")
-            before = b"" if in_lines else b"\n"
-            for row in rows():
-                stream.write(before + _recipes.json_line(row).encode())
-                before = b"\n" if in_lines else b",\n"
-            stream.write(before if in_lines else b"\n]\n")  # an empty line would stop the trainer
+def _write_lists(out: Path, target: Target, lengths: Lengths, clips: Iterable[_Listed]) -> None:
+    """The same, without holding the clips in memory."""
+    buckets: set[tuple[Size, int]] = set()
+    lists: dict[str, IO[bytes]] = {}
 
-        write_atomic(out / target.listing, write)
-    elif sizes or frames_of:
-        for clip_id, prompt in clips:
-            bucket = sizes[clip_id] if sizes else _SAMPLE_SIZE, frames_of[clip_id] if frames_of else lengths[-1]
-            row: dict[str, object] = {"video_path": path_of("video", clip_id), "caption": prompt}
-            if target.names_references:
-                voice = [{"type": "audio", "path": path_of("voice", clip_id)}] * (clip_id in voiced)
-                row["references"] = [{"type": "image", "path": path_of("reference", clip_id)}, *voice]
-            by_bucket.setdefault(bucket, []).append(row)
-        present.update(size for size, _ in by_bucket)
-    files: Mapping[str, str] = {}
-    if target.settings is not None and target._as_samples(present) and len(lengths) == 1:
-        places = {"videos": _toml(out / target.folder), "cache": _toml(out / "cache")}
-        write_atomic(out / "dataset.toml", target.settings.format(**places, frames=lengths[0]).encode())
-    elif target.recipe is not None:
-        files = target.recipe(replace(target._contents(out, lengths, present), clips=by_bucket))
+    def bucket_of(clip: _Listed) -> tuple[Size, int]:
+        bucket = clip.size or _SAMPLE_SIZE, clip.frames or lengths[-1]
+        if clip.size or clip.frames or target._digits:
+            buckets.add(bucket)
+        return bucket
+
+    with ExitStack() as stack:
+        if target.loader.lists:
+            write_atomic(
+                out / target.listing, partial(_write_list, target, ((each, bucket_of(each)[0]) for each in clips))
+            )
+        else:
+            root = as_trainer_sees(out)
+            for clip in clips:
+                bucket = bucket_of(clip)
+                if target.recipe is _recipes.musubi:
+                    if (name := _recipes.name_bucket(*bucket, lengths)[1]) not in lists:
+                        spool = partial(SpooledTemporaryFile, _SPOOLED_BYTES, dir=current().config.scratch)
+                        lists[name] = stack.enter_context(spool())
+                    lists[name].write(_musubi_line(root, target, clip))
+        files = _configure(out, target, lengths, buckets)
+        named = [name for name in lists if f'/{name}"' in files[_recipes.DATASET]]
+        for name in named:
+            lists[name].seek(0)
+            write_atomic(out / name, partial(shutil.copyfileobj, lists[name]))
     for name, text in files.items():
         # The others only describe the clips, so they must follow them.
         if name in (_recipes.TRAIN_TOML, _recipes.TRAIN_YAML):
             _recipes.write_settings(out / name, text)
         else:
             write_atomic(out / name, text.encode())
-    for path in out.glob(_recipes.MUSUBI_LISTS) if target.recipe is _recipes.musubi else ():
-        if path.name not in files:
-            path.unlink()  # the last clip of its bucket was taken down or dropped
+    if target.recipe is _recipes.musubi:  # the last clip of a bucket may have been taken down or dropped
+        remove_files([path for path in find_files(out, _recipes.MUSUBI_LISTS) if path.name not in named])
+
+
+def _write_list(target: Target, clips: Iterable[tuple[_Listed, Size]], stream: IO[bytes]) -> None:
+    in_lines = target.listing.endswith(".jsonl")
+    stream.write(b"" if in_lines else b"[")
+    before = b"" if in_lines else b"\n"
+    for clip, size in clips:
+        row = target.row(clip.clip_id, clip.prompt)
+        if "width" in target.loader.constants:
+            row["width"], row["height"] = size
+        stream.write(before + _recipes.json_line(row).encode())
+        before = b"\n" if in_lines else b",\n"
+    stream.write(before if in_lines else b"\n]\n")  # an empty line would stop the trainer
+
+
+def _musubi_line(root: Path, target: Target, clip: _Listed) -> bytes:
+    row: dict[str, object] = {"video_path": f"{root}/{target.file('video', clip.clip_id)}", "caption": clip.prompt}
+    if target.names_references:
+        before = f"{root}/" if root.is_absolute() else ""  # a relative reference counts from the list
+        voice = [{"type": "audio", "path": before + target.file("voice", clip.clip_id)}] * clip.voiced
+        row["references"] = [{"type": "image", "path": before + target.file("reference", clip.clip_id)}, *voice]
+    return f"{_recipes.json_line(row)}\n".encode()
+
+
+def _configure(out: Path, target: Target, lengths: Lengths, buckets: Collection[tuple[Size, int]]) -> Mapping[str, str]:
+    """The text of each configuration file by its name."""
+    sizes = {size for size, _ in buckets}
+    if target.settings is not None and target._as_samples(sizes) and len(lengths) == 1 and not target._digits:
+        root = as_trainer_sees(out) if is_remote(out) else out
+        places = {"videos": _toml(root / target.folder), "cache": _toml(root / "cache")}
+        return {_recipes.DATASET: target.settings.format(**places, frames=lengths[0])}
+    contents = replace(target._contents(out, lengths, sizes), buckets=buckets, subfolders=bool(target._digits))
+    return {} if target.recipe is None else target.recipe(contents)
 
 
 def _toml(path: Path) -> str:

@@ -9,6 +9,7 @@ from faceloom.building._result import BuildResult, Reason
 from faceloom.curation._stretches import LIMIT
 from faceloom.curation._time.words import amount, label
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.preflight import PoolSizes
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
@@ -84,6 +85,10 @@ def next_command(result: BuildResult, target: str | None, config: CurationConfig
         return f"faceloom review {dataset}"
     if target is not None and not result.exported:
         return f"faceloom build FOOTAGE --for {target} --out NEW    (its audit page shows why clips do not suit this model)"
+    if target is not None and result.export is not None and is_remote(result.export):
+        return (
+            f"faceloom export-clips {as_trainer_sees(result.export)} --for {target} --check    (after downloading it)"
+        )
     if target is not None:
         return f"faceloom export-clips {shlex.quote(str(result.export))} --for {target} --check"
     stored = {FLOW_LAYER: config.flow.model != "none", TOKENS_LAYER: config.face.encoder == "siglip"}

@@ -20,7 +20,6 @@ from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.storage import file_names
 from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
-from faceloom.storage.location import is_remote
 
 
 @dataclass(frozen=True)
@@ -112,8 +111,6 @@ class Request:
         refuse_unpaired(self.target, target, self.pairs)
         if self.pairs is not None and not self.pairs.is_file():
             raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
-        if is_remote(self.out):
-            raise UserError(f"--out {self.out} is remote, but trainers read local files; choose a local folder")
         before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window

@@ -19,6 +19,7 @@ from faceloom.host._plural import counted
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
+from faceloom.shards._format.storage import remove_files
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
@@ -69,10 +70,10 @@ class Beside:
         """
         try:
             if self.audit is not None and (changed or self._is_outdated(self.audit)):
-                self.audit.unlink()
+                remove_files([self.audit])
                 yield f"{self.audit}: deleted; `faceloom build` or `faceloom audit` writes it again"
             if self.sheet is not None and (changed or self._is_outdated(self.sheet)):
-                self.sheet.unlink()
+                remove_files([self.sheet])
                 yield f"{self.sheet}: deleted"
             if self.export is not None and (clips := follow_takedowns(self.dataset, self.export)):
                 rest = (
@@ -99,7 +100,7 @@ def write_without(manifest: Manifest, taken_down: KeptOut, path: Path) -> None:
     """Write ``manifest`` to ``path`` without what was taken down. If no clip is left, there is no file afterwards."""
     batches = _staying(manifest, taken_down)
     if (first := next(batches, None)) is None:
-        path.unlink(missing_ok=True)
+        remove_files([path])
     else:
         write_batches(chain([first], batches), path)
 
@@ -111,6 +112,10 @@ def _staying(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch
 
 def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
     try:
-        return not is_remote(folder) and read_record(folder).dataset in (record.checksum, *record.continues)
-    except (UserError, OSError):
+        return read_record(folder).dataset in (record.checksum, *record.continues)
+    except (UserError, FileNotFoundError, PermissionError):
+        return False
+    except OSError as error:
+        if is_remote(folder):  # a takedown must not overlook an export because the storage has failed
+            raise UserError(f"cannot read {folder}: {error.strerror}; run the same command again") from None
         return False

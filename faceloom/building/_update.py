@@ -20,6 +20,7 @@ from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.leases import writing
 from faceloom.shards._people.run import find_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import is_remote
 
 
 def update_export(dataset: Path, export: Path, address: str | None = None) -> list[str]:
@@ -83,7 +84,11 @@ def _cut(plan: ExportPlan, address: str | None) -> None:
             f"{as_option(record.lengths)} --pairs PAIRS --out {out}"
         )
     own = Beside.of(plan.dataset).export
-    stores = own is not None and own.samefile(plan.out) and bool(analysed_parts(plan.dataset))
+    stores = (
+        own is not None
+        and (own == plan.out or (not is_remote(own) and own.samefile(plan.out)))
+        and bool(analysed_parts(plan.dataset))
+    )
     resources = connect(address)
     with logs.log_file(logs.default_file(plan.out, "export"), command="export"):
         ExportRunner(plan, lambda _: None, Checksums.of(plan.dataset) if stores else None).run(resources)

@@ -208,7 +208,9 @@ def shards_export(
     trainer: Annotated[str, typer.Option("--for", metavar="TRAINER[:MODEL]", help=TRAINERS)],
     out: Annotated[
         Path | None,
-        typer.Option("--out", metavar="DIR", parser=local_path, help="Folder for the export. Needed without --check."),
+        typer.Option(
+            "--out", metavar="DIR", parser=location, help="Folder or URL for the export. Needed without --check."
+        ),
     ] = None,
     check: Annotated[
         bool,
@@ -253,6 +255,10 @@ def shards_export(
     seed: SelectionSeed = None,
     other_voices: OtherVoices = False,
     voice_references: VoiceReferences = False,
+    overrides: Annotated[
+        list[str] | None,
+        typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a setting of remote storage, as in a build."),
+    ] = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -266,7 +272,7 @@ def shards_export(
             "--address": address,
             "--where": where,
         }
-        idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed}
+        idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed, "--set": overrides or None}
         idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
         idle |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
         given = [name for name, value in idle.items() if value is not None]
@@ -276,6 +282,8 @@ def shards_export(
         return
     if out is None:
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
+    from faceloom.config import load
+    from faceloom.curation.exports._storage import ExportSettings
     from faceloom.curation.exports.display import outcome_lines
     from faceloom.curation.exports.outcomes import read_outcomes
     from faceloom.curation.exports.plan import prepare
@@ -286,6 +294,7 @@ def shards_export(
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._format.finding import find_dataset
     from faceloom.shards._selecting.selection import selection_of
+    from faceloom.storage.transfers import attempts
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
     note_idle({"--json": as_json or None, "--headers-only": headers_only or None}, "--check")
@@ -293,28 +302,29 @@ def shards_export(
         paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
-    plan = prepare(
-        find_dataset(dataset),
-        out,
-        trainer,
-        frames,
-        CAPTION if caption is None else caption,
-        fps,
-        pairs,
-        where,
-        size,
-        framing,
-        selection,
-        other_voices,
-        voice_references,
-    )
-    if not _finish_without_cutting(plan):
-        resources = connect(address)
-        log = logs.default_file(out, "export")
-        with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
-            ExportRunner(plan, report).run(resources)
-    for line in outcome_lines(plan, read_outcomes(out, plan.parts)):
-        console.print(line, highlight=False, soft_wrap=True)
+    with attempts(load(ExportSettings, None, overrides or ()).storage):
+        plan = prepare(
+            find_dataset(dataset),
+            out,
+            trainer,
+            frames,
+            CAPTION if caption is None else caption,
+            fps,
+            pairs,
+            where,
+            size,
+            framing,
+            selection,
+            other_voices,
+            voice_references,
+        )
+        if not _finish_without_cutting(plan):
+            resources = connect(address)
+            log = logs.default_file(out, "export")
+            with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
+                ExportRunner(plan, report).run(resources)
+        for line in outcome_lines(plan, read_outcomes(out, plan.parts)):
+            console.print(line, highlight=False, soft_wrap=True)
 
 
 def _check(given: Path, trainer: str, frames: str | None, fps: int | None, as_json: bool, headers_only: bool) -> None:

@@ -36,7 +36,8 @@ def _list_s3(system: Any, key: str) -> Iterator[tuple[str, dict[str, Any]]]:
                 yield name, {"type": "directory", "size": 0}
         for each in page.get("Contents", ()):
             if name := each["Key"][len(prefix) :]:  # some tools mark a folder with an empty object
-                yield name, {"type": "file", "size": each["Size"], "mtime": each.get("LastModified")}
+                version = {"mtime": each.get("LastModified"), "ETag": each.get("ETag")}
+                yield name, {"type": "file", "size": each["Size"], **version}
         if not page.get("IsTruncated"):
             return
         asked["ContinuationToken"] = page["NextContinuationToken"]

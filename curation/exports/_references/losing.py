@@ -3,7 +3,7 @@
 Such a clip loses its files at once, and its row says why. The next run cuts its part again.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from pathlib import Path
 
 import numpy as np
@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from faceloom.curation.exports._references.origins import KINDS, has_origins
 from faceloom.curation.exports._references.samples import Chosen, is_among, is_chosen, kept_samples
-from faceloom.curation.exports.outcomes import fragment_path, read_fragment
+from faceloom.curation.exports.outcomes import _read_fragments, committed_parts
 from faceloom.shards._format.left_out import read_left_out, unwanted
 
 LOST = "has lost its reference image or voice, until the export is run again"
@@ -24,8 +24,10 @@ def clips_that_lose(dataset: Path, out: Path, parts: int, chosen: Chosen = None)
     Raises :class:`UserError` if a table cannot be read.
     """
     borrowed = []
-    for part in _committed(out, parts):
-        if not has_origins(rows := read_fragment(out, part)):
+    for part, rows in _read_fragments(
+        out, committed_parts(out, parts), ["clip_id", *(f"{kind}_sample" for kind in KINDS)]
+    ):
+        if not has_origins(rows):
             return {}
         for kind in KINDS:
             columns = {"part": np.full(len(rows), part), "clip": rows["clip_id"], "sample": rows[f"{kind}_sample"]}
@@ -52,9 +54,5 @@ def marked_as_lost(fragment: pa.Table, clips: Collection[str]) -> pa.Table:
 
 def parts_to_cut_again(dataset: Path, out: Path, parts: int, chosen: Chosen) -> set[int]:
     """Those with a clip that has lost its reference image or voice, or must lose it."""
-    marked = (part for part in _committed(out, parts) if LOST in read_fragment(out, part)["message"].to_pylist())
+    marked = (part for part, rows in _read_fragments(out, None, ["message"]) if LOST in rows["message"].to_pylist())
     return {*marked, *clips_that_lose(dataset, out, parts, chosen)}
-
-
-def _committed(out: Path, parts: int) -> Iterable[int]:
-    return (part for part in range(parts) if fragment_path(out, part).is_file())

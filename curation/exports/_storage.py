@@ -1,0 +1,33 @@
+"""Where an export lies: on this machine, or on remote storage."""
+
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from faceloom.config import Section
+from faceloom.shards._format.storage import file_names, read_bytes
+from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import StorageConfig
+
+
+class ExportSettings(Section):
+    """What ``export-clips --set`` may change."""
+
+    storage: StorageConfig = StorageConfig()
+
+
+def find_bytes(path: Path) -> bytes | None:
+    """None if there is no such file. A remote path's ``is_file`` would take a failed request for that."""
+    try:
+        return read_bytes(path)
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        return None
+
+
+def find_files(folder: Path, pattern: str) -> list[Path]:
+    """The files directly in ``folder`` whose names match, in order."""
+    return [folder / name for name in sorted(file_names(folder)) if fnmatchcase(name, pattern)]
+
+
+def as_trainer_sees(out: Path) -> Path:
+    """The export's path in configurations. No trainer reads a URL, so a remote export must be brought to this place."""
+    return Path("export") if is_remote(out) else out.absolute()
