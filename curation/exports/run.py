@@ -8,6 +8,7 @@ from typing import Any, cast
 
 import ray
 
+from faceloom.curation._pipeline.fetch import remote_source
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._clip_files import changing, recover, remove_strays, remove_unfinished
 from faceloom.curation.exports._left_out import STATE, find_changes, settled
@@ -160,6 +161,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
             wait_s=pool.wait_s,
             workers=size(resources),
             close=lambda actor: actor._close.remote(),
+            source=lambda kept: None if kept.unfit else remote_source(kept.clip),
         )
 
 

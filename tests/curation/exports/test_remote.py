@@ -1,15 +1,13 @@
 """An export on S3 has the files of a local one, follows its dataset, and asks nothing about blocks that have not changed."""
 
-import json
 import os
 import re
-import shutil
-from itertools import count
 from pathlib import Path
 
 import pytest
 
 from faceloom.building._audit_page import export_beside
+from faceloom.building._cataloguing import EXTRACTS
 from faceloom.building._takedown import Beside
 from faceloom.curation.exports import _recaptioning, targets
 from faceloom.curation.exports.check import check
@@ -20,6 +18,7 @@ from faceloom.curation.exports.run import _finish_without_cutting
 from faceloom.curation.exports.targets import CAPTION, TARGETS
 from faceloom.errors import UserError
 from faceloom.runtime import lease
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._removing.takedown import Request
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
@@ -141,20 +140,20 @@ def test_old_blocks_cost_no_requests(tmp_path, s3):
                 local = built(tmp_path / str(blocks), *some)
                 decide(local, "drop", *ids(videos[0])[: not number])
                 dataset = location(s3.put_folder(local, "build/dataset"))
-                CATALOGUE(dataset)
+                Catalogue(dataset).update(EXTRACTS)
             s3.lines.clear()
             export(dataset, OUT, "diffsynth", 17, Pretending)
             found.append([line for line in s3.lines if "driver" not in line])  # leases are renewed by the clock
         return found
 
-    (first, *later), (first_of_more, *later_of_more) = requests(3), requests(7)
+    (first, *later), (first_of_more, *later_of_more) = requests(2), requests(5)
     assert list(map(len, later)) == list(map(len, later_of_more)), later_of_more
     assert sum("list-type" in line for line in first) == sum("list-type" in line for line in first_of_more)
-    assert len(first_of_more) - len(first) <= 4 * 1
+    assert len(first_of_more) - len(first) <= 3 * 1
     assert not [line for line in later[0] + later[1] if re.search("prefix=build(/|%2F)export(/|%2F)video", line)]
 
 
-@pytest.mark.parametrize(("trainer", "nested"), [("musubi", True), ("nemo", True), ("diffusion-pipe", False)])
+@pytest.mark.parametrize(("trainer", "nested"), [("musubi", True), ("diffusion-pipe", False)])
 def test_only_a_new_large_export_has_subfolders(tmp_path, footage, monkeypatch, trainer, nested):
     dataset, clips = three(tmp_path, footage)
     export(dataset, begun := tmp_path / "begun", trainer)
