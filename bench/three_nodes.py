@@ -6,8 +6,8 @@ The real ``faceloom build --for`` runs twice, from footage on S3 to an output on
 once a block is committed, and the driver once a clip is exported. A new driver, with an empty scratch folder, resumes on the
 two nodes that are left. Exits 1 unless all files but telemetry and audit page have the bytes of the first run.
 
-The server is moto or, with ``--weed``, SeaweedFS. It listens on loopback. Each node and driver has its own working and scratch
-folder, and the working folders must stay empty. They are still on one machine, with one installation and its models.
+The server is moto or, with ``--weed``, SeaweedFS. It listens on loopback. Each node and driver has its own scratch folder,
+and a working folder that must stay empty. They are still on one machine, with one installation and its models.
 """
 
 import argparse
@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-import boto3  # type: ignore[import-untyped]
-from botocore.exceptions import BotoCoreError, ClientError  # type: ignore[import-untyped]
+import boto3
+from botocore.exceptions import BotoCoreError, ClientError
 from ray.cluster_utils import Cluster
 
 import faceloom
@@ -185,6 +185,7 @@ def main() -> None:
         del os.environ[name]  # none may lead to a real account
     os.environ.update(AWS_ACCESS_KEY_ID=ACCESS_KEY, AWS_SECRET_ACCESS_KEY=SECRET_KEY, AWS_DEFAULT_REGION="us-east-1")
     os.environ.update(AWS_EC2_METADATA_DISABLED="true", RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=secrets.token_hex(32))
+    os.environ.update(RAY_worker_niceness="0")  # on a busy machine, workers would get next to no time
     os.environ["PYTHONPATH"] = f"{Path(faceloom.__file__).parents[1]}{os.pathsep}{STARTUP}"
     with ExitStack() as stack:
         os.environ["RAY_TMPDIR"] = temporary = stack.enter_context(

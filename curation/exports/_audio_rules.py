@@ -5,6 +5,8 @@
 
 from pathlib import Path
 
+import pyarrow as pa
+
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.measure.sound import SoundConfig
@@ -39,12 +41,19 @@ def is_judged_later(sound: SoundConfig) -> bool:
 
 def unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, str]:
     """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
+    if not is_judged_later(config.sound):
+        return {}
+    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *config.sound.statistics])
+    return judge_audio(table, config)
+
+
+def judge_audio(table: pa.Table, config: CurationConfig) -> dict[str, str]:
+    """The same for these rows of the ledger."""
     sound = config.sound
     if not is_judged_later(sound):
         return {}
     limited = config.model_copy(update={"sound": sound.model_copy(update=audio_limits(sound))})
     # The table skips every rule but those of the audio, because only their statistics are read.
-    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *sound.statistics])
     found = {}
     for row in table.to_pylist():
         measured = {name: row[name] for name in sound.statistics if row.get(name) is not None}

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation._measured import measured_rows
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports._audio_rules import unfit_audio
+from faceloom.curation.exports._audio_rules import judge_audio
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Place, drawn
 from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
 from faceloom.curation.exports._references.samples import Chosen, is_chosen, kept_samples
@@ -24,6 +24,7 @@ from faceloom.curation.exports.targets import Target
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.people import read_people
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.worse_copies import read_copies
 
 VIDEOS = 3
@@ -31,6 +32,7 @@ VIDEOS = 3
 _DRAWS = 3
 """The best of so many samples is tried first. More would give most clips the same few."""
 _SPEAKING_COLUMN, _LEAST_SPEAKING_S = "speaker_speaking_s", 2.0
+_SPEAKER_COLUMNS = _SPEAKING_COLUMN, LISTENING_COLUMN, OVERLAP_COLUMN
 _LARGE_PX = 256  # a larger face is no better
 _TEXTS = ("of_clip", "track", "dataset", "source_key", "path", "audio_path")
 _STATISTICS = ("face_height_px", "yaw_p95_deg", "occluded_share", "sharpness")
@@ -52,9 +54,10 @@ class Chooser:
         elsewhere = "reference" in target.parts and not target.pose_on_reference
         self._images = _Pool.of(places, self._usable & elsewhere, _looks(samples))
         speech_s = np.zeros(len(samples))
-        for part, table in enumerate(tables) if "voice" in target.parts else ():
-            clean = _clean_speech_s(dataset, part, config)
-            speech_s[self._rows(part)] = [clean.get(sample, 0) for sample in table["clip_id"].to_pylist()]
+        heard = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
+        for part, ledger in fragments(dataset, heard, range(parts)) if "voice" in target.parts else ():
+            clean = _clean_speech_s(dataset, part, ledger, config)
+            speech_s[self._rows(part)] = [clean.get(sample, 0) for sample in tables[part]["clip_id"].to_pylist()]
         self._voices = _Pool.of(places, self._usable & (speech_s >= _LEAST_SPEAKING_S), speech_s)
         self._whole_windows = not config.window.longer_s
 
@@ -150,11 +153,11 @@ def _looks(samples: pa.Table) -> NDArray[np.float64]:
     return np.asarray(size * np.cos(np.radians(yaw_deg)) ** 2 * (1 - covered) * np.log(2 + sharpness))
 
 
-def _clean_speech_s(dataset: Path, part: int, config: CurationConfig) -> dict[str, float]:
+def _clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
     """How long the person speaks in each sample of ``part`` that has their voice, and no other at any moment."""
-    unfit = unfit_audio(dataset, part, config)
+    unfit, in_ledger = judge_audio(ledger, config), _SPEAKING_COLUMN in ledger.column_names
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0
-        for row in measured_rows(dataset, part, MEASURE, [_SPEAKING_COLUMN, LISTENING_COLUMN, OVERLAP_COLUMN])
+        for row in (ledger.to_pylist() if in_ledger else measured_rows(dataset, part, MEASURE, _SPEAKER_COLUMNS))
         if not (row[LISTENING_COLUMN] or row[OVERLAP_COLUMN] or row["clip_id"] in unfit)
     }
