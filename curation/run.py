@@ -6,8 +6,7 @@ memory.
 """
 
 import dataclasses
-import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from functools import partial
 from typing import Any
@@ -15,14 +14,17 @@ from typing import Any
 import ray
 
 from faceloom.curation._cut.finish import has_networks
-from faceloom.curation._cut.shared_tokens import Fields, with_tokens
+from faceloom.curation._cut.shared_tokens import with_tokens
 from faceloom.curation._lengths import store_lengths
 from faceloom.curation._measure_pool import measure_pool
+from faceloom.curation._pipeline.fetch import remote_source
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import ReuseTally
+from faceloom.curation._sealing import seal
 from faceloom.curation._worker_memory import face_pool
+from faceloom.curation._writing import Captioning, Written, write_block
 from faceloom.curation.footage.video import VideoError
-from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, _fragment, committed, write_fragment, write_telemetry
+from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import (
     SAMPLE_MIB,
@@ -33,28 +35,24 @@ from faceloom.curation.preflight import (
     pool_sizes,
 )
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.curation.rules.statistics import Statistic, own_statistics, own_texts
+from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
 from faceloom.errors import UserError
 from faceloom.runtime._service import Service
-from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
+from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.supervision import Watch
-from faceloom.shards._format.analysis import analysis_folders, remove_analysis, remove_uncommitted, write_analysis
-from faceloom.shards._format.card import update_card
+from faceloom.shards._format.analysis import analysis_folders, remove_uncommitted
+from faceloom.shards._format.catalogue import remove_volumes
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._format.signatures import SIGNATURE_FOLDER, Signature, write_signatures
-from faceloom.shards._format.storage import _table_bytes, read_bytes, remove_temporaries
-from faceloom.shards._format.writer import write_layer
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, ledger_path
-from faceloom.shards.index import DamageError, read_layer_file
-from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage.location import is_remote, location
-from faceloom.storage.transfers import StorageConfig, attempts
+from faceloom.shards._format.signatures import SIGNATURE_FOLDER
+from faceloom.shards._format.storage import remove_temporaries
+from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
+from faceloom.storage.location import is_remote
 
 _BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
 _QUICK_BACKLOG = 20
@@ -70,7 +68,12 @@ class Runner:
     """
 
     def __init__(
-        self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], earlier: Earlier | None = None
+        self,
+        plan: CurationPlan,
+        sizes: PoolSizes,
+        report: Callable[[Progress], None],
+        earlier: Earlier | None = None,
+        _captioning: Captioning | None = None,
     ) -> None:
         self._plan, self._reused = plan, ReuseTally()
         self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
@@ -79,6 +82,7 @@ class Runner:
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
         self._undecided_s: dict[str, float] = {}
         self._measuring: Service | None = None
+        self._captioning, self._written = _captioning, dict[int, Written]()
         self._attempted: set[int] = set()
 
     def run(self) -> Progress:
@@ -103,6 +107,8 @@ class Runner:
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(committed_parts(plan.out)))
+        if plan.record_name != RECORD_NAME:  # the old record stays in force, and may list blocks that are written again
+            remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})
         record.save(plan.out, plan.record_name)
         if plan._pieces is not None:
@@ -115,7 +121,7 @@ class Runner:
                 self.engine().run()
         self._watch.check()
         self._remove_unfinished_writes()  # a writer may have died with its node
-        self._seal()
+        seal(plan, self._written)
 
     def _remove_unfinished_writes(self) -> None:
         if not is_remote(out := self._plan.out):
@@ -169,6 +175,7 @@ class Runner:
             recycle_after=run.face.recycle_clips,
             needs=run.face.needs,
             close=lambda worker: worker._close.remote(),
+            source=remote_source,
             attach=_with_analysis if run.store_analysis else None,
         )
         flow: PoolSpec[Clip, Decision] = PoolSpec(
@@ -228,7 +235,7 @@ class Runner:
         return dataclasses.replace(known, outcome=Failed(loss.pool, loss.error, message))
 
     def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
-        """Start :func:`_write_block`, unless another driver has taken over."""
+        """Start :func:`write_block`, unless another driver has taken over."""
         self._watch.check()
         run = self._plan.record.config_fingerprint
         decisions, samples = _distinct(decisions, samples)
@@ -237,7 +244,8 @@ class Runner:
         share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
         fresh = block not in self._attempted
         self._attempted.add(block)
-        return _write_block.remote(
+        captioning = self._captioning
+        return write_block.remote(
             root,
             block,
             decisions,
@@ -248,6 +256,7 @@ class Runner:
             own_texts(config),
             share,
             fresh,
+            captioning.describe if captioning and block not in captioning.captioned else None,
         )
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
@@ -269,24 +278,11 @@ class Runner:
         if failure is not None:
             self._watch.failed(clip.clip_id, clip.source_key, failure)
 
-    def committed(self, _block: int, shard_bytes: int) -> None:
-        """Update the metrics."""
+    def committed(self, _block: int, shard_bytes: Written | int) -> None:
+        """Keep the block's checksums for the seal, and update the metrics."""
+        if isinstance(shard_bytes, Written):
+            self._written[_block], shard_bytes = shard_bytes, shard_bytes.shard.bytes
         self._watch.metrics.committed(shard_bytes)
-
-    def _seal(self) -> None:
-        plan, blocks = self._plan, range(self._plan.record.manifest.blocks)
-        try:
-            shards = tuple(read_layer_file(plan.out, part) for part in blocks)
-        except DamageError as error:
-            raise UserError(
-                f"{error}; delete the ledger fragment with the same number and run the same command again"
-            ) from None
-        ledger = tuple(hashlib.sha256(read_bytes(ledger_path(plan.out, part))).hexdigest() for part in blocks)
-        sealed = plan.record.model_copy(update={"complete": True, "shards": shards, "ledger": ledger})
-        update_card(plan.out, sealed)  # first, because no run comes back to a complete dataset
-        sealed.save(plan.out)
-        if plan.record_name != RECORD_NAME:
-            (plan.out / plan.record_name).unlink()
 
 
 def _failure(decision: Decision) -> Failure | None:
@@ -331,46 +327,3 @@ def _distinct(decisions: list[Decision], samples: list[ray.ObjectRef]) -> tuple[
             known.add(decision.clip.clip_id)
             chosen.append(i)
     return [decisions[i] for i in chosen], [ref for i in chosen if (ref := sample_of[i]) is not None]
-
-
-def _signatures(decisions: list[Decision]) -> dict[str, Signature]:
-    """The signature of each clip of the manifest that has a sample, by clip id."""
-    return {
-        each.track or each.of_clip or each.clip.clip_id: each.signature
-        for each in decisions
-        if each.signature is not None and isinstance(each.outcome, Kept)
-    }
-
-
-@ray.remote(**_WRITER_OPTIONS)
-def _write_block(
-    root: str,
-    part: int,
-    decisions: list[Decision],
-    samples: list[ray.ObjectRef],
-    run: str,
-    storage: StorageConfig,
-    own: Sequence[Statistic] = (),
-    texts: Mapping[str, str] | None = None,
-    share: Callable[..., Iterator[tuple[str, Fields]]] | None = None,
-    fresh: bool = False,
-) -> int:
-    """Write the files of one block, the ledger fragment last. Returns the size of the shard in bytes.
-
-    Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens. A ``fresh`` block has no
-    analysis from an earlier attempt.
-    """
-    kept = [decision.clip.clip_id for decision in decisions if isinstance(decision.outcome, Kept)]
-    folder, refs = location(root), dict(zip(kept, samples, strict=True))
-    fields = share(kept, lambda key: ray.get(refs[key])) if share else ((key, ray.get(refs[key])) for key in kept)
-    with attempts(storage):
-        layer = write_layer(folder, part, BASE_LAYER, fields)
-        write_telemetry(folder, part, decisions)
-        write_signatures(folder, part, list(_signatures(decisions).items()))
-        if analysed := [each._analysis for each in decisions if each._analysis is not None]:
-            fragment = _table_bytes(_fragment(decisions, run, own, texts))
-            write_analysis(folder, part, (ray.get(tables) or {} for tables in analysed), fragment, fresh=fresh)
-        elif not fresh:
-            remove_analysis(folder, part)
-        write_fragment(folder, part, decisions, run, own, texts)
-    return layer.bytes

@@ -1,8 +1,10 @@
 """The index of a tar: where each field of each sample is, so that it can be read without the rest."""
 
 import hashlib
-from dataclasses import asdict, dataclass
+import io
+from dataclasses import dataclass
 from functools import cached_property
+from pathlib import Path
 
 import google_crc32c
 import pyarrow as pa
@@ -82,8 +84,11 @@ class LayerIndex:
 
 def write_index(path: AnyPath, index: LayerIndex) -> None:
     """Write ``index`` as Parquet, atomically. It is not compressed, so its bytes do not depend on a codec's version."""
-    path = location(path)
-    table = pa.Table.from_pylist([asdict(entry) for entry in index.entries], schema=INDEX_SCHEMA)
+    write_atomic(location(path), _encode_index(index))
+
+
+def _encode_index(index: LayerIndex) -> bytes:
+    table = pa.Table.from_pylist([vars(entry) for entry in index.entries], schema=INDEX_SCHEMA)
     header = {
         "layer": index.layer,
         "schema_version": str(index.schema_version),
@@ -92,7 +97,8 @@ def write_index(path: AnyPath, index: LayerIndex) -> None:
         "tar_sha256": index.tar_sha256,
     }
     table = table.replace_schema_metadata({_METADATA + name: value for name, value in header.items()})
-    write_atomic(path, lambda stream: pq.write_table(table, stream, compression="none", write_page_checksum=True))
+    pq.write_table(table, stream := io.BytesIO(), compression="none", write_page_checksum=True)
+    return stream.getvalue()
 
 
 def read_index(path: AnyPath) -> LayerIndex:
@@ -130,15 +136,18 @@ def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerF
     """
     root = location(root)
     path = index_path(root, part, layer)
-    index = read_index(path)
+    return _describe_tar(part, layer, read_index(path), read_bytes(path))
+
+
+def _describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
     return LayerFile(
         part=part,
         layer=layer,
-        file=f"{SHARD_FOLDER}/{tar_path(root, part, layer).name}",
+        file=f"{SHARD_FOLDER}/{tar_path(Path(), part, layer).name}",
         samples=index.samples,
         bytes=index.tar_bytes,
         sha256=index.tar_sha256,
-        index_sha256=hashlib.sha256(read_bytes(path)).hexdigest(),
+        index_sha256=hashlib.sha256(index_bytes).hexdigest(),
     )
 
 

@@ -4,6 +4,7 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
+from faceloom.building._prompts.view import View
 from faceloom.building._request import Request
 from faceloom.building._setup import Setup
 from faceloom.curation.model_files import fetch_large_models
@@ -45,10 +46,12 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     setup.prompts.check()
     plan, sizes = setup.join_cluster(manifest, plan)
     _keep_manifest(request, plan)
-    setup.prompts.remember()
+    # A sentence depends on the words, so it waits for transcripts that come later.
+    view = View.of(request, setup.options, setup.config) if setup.transcripts is None else None
+    captioning = setup.prompts.prepare(view, plan.done)
     log = logs.default_file(request.dataset, "curate")
     with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
-        runner = Runner(plan, sizes, report, setup.earlier.index() if setup.earlier else None)
+        runner = Runner(plan, sizes, report, setup.earlier.index() if setup.earlier else None, captioning)
         runner.run()
     if request.reuse is not None:
         setup.say(runner._reused.lines(request.reuse))

@@ -85,7 +85,9 @@ class Setup:
                 if self.earlier is not None:
                     self.earlier.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
-                self.neighbours = Neighbours(footage, manifest, self.config.beside, is_manifest=given)
+                self.neighbours = Neighbours(
+                    footage, manifest, self.config.beside, is_manifest=given, dataset=self.request.dataset
+                )
                 self.wanted = Wanted.of(self.request, self.config, manifest, self.reused_dataset, downloads=downloads)
                 self.config = self.wanted.fitted(self.config)
                 self.say(self.wanted.notes)

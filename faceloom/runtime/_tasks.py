@@ -16,16 +16,17 @@ _MOST_AT_ONCE = 256
 
 
 def map_tasks(
-    function: Callable[[_Item], _Result], items: Iterable[_Item], unit: str, total: int | None = None
+    function: Callable[[_Item], _Result], items: Iterable[_Item], unit: str | None, total: int | None = None
 ) -> Iterator[_Result]:
-    """Yield ``function`` of each item, in order, and count them as ``unit``. An iterator of ``items`` has ``total``.
+    """Yield ``function`` of each item, in order, and count them as ``unit`` if given. An iterator of ``items`` has ``total``.
 
     This process does the work if it has joined no cluster, or if there is only one item. A task may be repeated after its
     node is lost, and paths in it must be absolute. Raises what ``function`` raises, or :class:`UserError` if Ray fails.
     """
     total = len(items) if isinstance(items, Sized) else total
     on_cluster = total not in (0, 1) and is_connected()
-    return counting((_map_on_cluster if on_cluster else _map_here)(function, iter(items)), total, unit)
+    results = (_map_on_cluster if on_cluster else _map_here)(function, iter(items))
+    return results if unit is None else counting(results, total, unit)
 
 
 def is_connected() -> bool:

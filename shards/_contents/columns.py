@@ -120,17 +120,14 @@ def measure_columns(sources: Sources) -> Iterator[Columns]:
 
 
 def _read_captions(sources: Sources, rows: pa.Table) -> pa.Table:
-    labelled: dict[int, list[dict[str, str]]] = {part: [] for part in rows["part"].unique().to_pylist()}
+    labelled, reader = [], sources.captions
     if "labels" in rows.column_names:
         wanted = (pc.field("outcome") == "kept") & pc.match_substring(pc.field("labels").cast(pa.string()), "caption")
-        for row in rows.select(["part", "clip_id", "outcome", "labels"]).filter(wanted).to_pylist():
-            labelled[row["part"]].append(row)
-    reader = sources.captions
-    parts = map_parts(sources.root, lambda part: reader.read(part, labelled[part]), labelled)
-    known = {clip: caption for part in parts for clip, caption in part.items()}
-    texts, origins = [each.text for each in known.values()], [each.source for each in known.values()]
-    cells = [list(known), texts, origins, [with_trigger(text, reader.trigger) for text in texts]]
-    return _look_up(rows["clip_id"], pa.table(cells, pa.schema(_texts("clip_id", *captions.COLUMNS, PROMPT))))
+        labelled = rows.select(["clip_id", "outcome", "labels"]).filter(wanted).to_pylist()
+    known = reader.read_table(rows["part"].unique().to_pylist(), labelled)
+    texts = pc.dictionary_encode(known["caption"].combine_chunks())
+    prompts = pa.array([with_trigger(text, reader.trigger) for text in texts.dictionary.to_pylist()], pa.string())
+    return _look_up(rows["clip_id"], known.append_column(PROMPT, prompts.take(texts.indices)))
 
 
 def _read_people(sources: Sources, rows: pa.Table) -> pa.Table:

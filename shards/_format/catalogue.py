@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
-from itertools import groupby
+from itertools import compress, groupby
 from logging import getLogger
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,13 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import counting
 from faceloom.shards._format.column_ranges import read_columns
-from faceloom.shards._format.storage import _table_bytes, file_names, map_parts, remove_temporaries, write_table
+from faceloom.shards._format.storage import (
+    _table_bytes,
+    file_names,
+    is_temporary,
+    map_parts,
+    write_table,
+)
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
@@ -33,6 +39,8 @@ CATALOGUE_FOLDER = "catalogue"
 VOLUME_BLOCKS = 128
 LEAST_BLOCKS = 64
 """On a disk, fewer blocks are read quickly enough one by one."""
+_LEAST_SHARE = 1 / 32
+"""Of a volume. Fewer blocks are cheaper to read from their own files."""
 _AT_ONCE = 8
 _NAME = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
 _HEADER = b"faceloom.blocks"
@@ -108,9 +116,12 @@ class Catalogue:
         otherwise = otherwise or partial(self._make, extract, columns)
         volumes, listed = self._list_volumes(extract), len(self._record.ledger)
         runs = [list(run) for _, run in groupby(parts, lambda part: (part // VOLUME_BLOCKS, part < listed))]
-        tables = self._load([volumes[run[0] // VOLUME_BLOCKS] for run in runs if run[0] < listed], columns)
-        for run in runs:
-            if run[0] >= listed or (table := next(tables)) is None:
+        wanted = [
+            run[0] < listed and len(run) >= _LEAST_SHARE * len(volumes[run[0] // VOLUME_BLOCKS].parts) for run in runs
+        ]
+        tables = self._load([volumes[run[0] // VOLUME_BLOCKS] for run in compress(runs, wanted)], columns)
+        for run, is_wanted in zip(runs, wanted, strict=True):
+            if not is_wanted or (table := next(tables)) is None:
                 yield from otherwise(run)
             else:
                 yield from _split(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
@@ -128,7 +139,9 @@ class Catalogue:
         if not self.is_worthwhile:
             return
         folder = self._root.absolute() / CATALOGUE_FOLDER
-        remove_temporaries(folder)
+        for extract in () if is_remote(folder) else extracts:  # another command may be writing other extracts
+            for path in filter(is_temporary, list(folder.glob(f".{extract.name}-*"))):
+                path.unlink(missing_ok=True)
         files: dict[tuple[str, int], list[str]] = {}
         for found in filter(None, map(_NAME.fullmatch, sorted(file_names(folder)))):
             files.setdefault((found[1], int(found[2])), []).append(found[0])

@@ -11,7 +11,7 @@ import numpy as np
 from faceloom.shards._format import ustar
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
-from faceloom.shards.index import Entry, LayerIndex, read_layer_file, write_index
+from faceloom.shards.index import Entry, LayerIndex, _describe_tar, _encode_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, decode_field, stored_fields
 
 
@@ -46,8 +46,8 @@ def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str
         tar_sha256=digest.hexdigest(),
         entries=tuple(entries),
     )
-    write_index(index_path(folder, part, layer), index)
-    return read_layer_file(folder, part, layer)
+    write_atomic(index_path(folder, part, layer), data := _encode_index(index))
+    return _describe_tar(part, layer, index, data)
 
 
 def _tar_chunks(

@@ -8,10 +8,11 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
+from faceloom.curation._writing import list_signatures
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.curation.run import Runner, _distinct, _signatures
+from faceloom.curation.run import Runner, _distinct
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.lease_file import lease_path
 from faceloom.runtime.progress import Progress
@@ -118,4 +119,4 @@ def test_a_clip_has_one_signature_if_any_of_its_windows_has_a_sample() -> None:
         Decision(WINDOW, Kept(), of_clip=LONG.clip_id, window=1, signature=signature),
         Decision(LONGER, failed, signature=signature),
     ]
-    assert _signatures(decisions) == {LONG.clip_id: signature}
+    assert list_signatures(decisions) == {LONG.clip_id: signature}

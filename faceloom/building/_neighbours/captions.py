@@ -4,7 +4,7 @@ They are stored like those of ``faceloom captions``, and not in the manifest: wh
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -12,16 +12,20 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.building._neighbours.folders import read_each, read_small
+from faceloom.building._neighbours.folders import read_small
+from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.unused import Unused
 from faceloom.building._neighbours.wording import LONG_S, no_caption
 from faceloom.curation.captions._by_build import BY_BUILD
-from faceloom.curation.captions.store import FROM_FILE, Caption, read_captions, write_captions
-from faceloom.curation.ledger import read_fragments
+from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.inputs._plain_text import decoded, one_line
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.captions import CAPTIONS, StoredCaptions, by_clip
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, kept_out
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
 """Dataset and source key."""
@@ -39,7 +43,7 @@ class Captioned:
     """The files that are the caption of a long video."""
 
 
-def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unused) -> Captioned:
+def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unused, readings: Readings) -> Captioned:
     """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are None if there is none.
 
     A caption from anywhere else stays, unless the build made it. So does that of a source that is no longer listed, or whose
@@ -48,32 +52,38 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
     """
     done = Captioned()
     with writing(dataset, "build", "captions") as lease:
-        paths = [ledger_path(dataset, part) for part in range(DatasetRecord.load_complete(dataset).manifest.blocks)]
-        files, seconds = _with_copies(paths, files)
-        taken_down = kept_out(dataset)
-        for part, ledger in enumerate(read_fragments(paths, [*COLUMNS, "outcome", "labels"])):
-            rows = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept"))).to_pylist()
-            sources = [(row["dataset"], row["source_key"]) for row in rows]
-            wanted = {source: path for source in sources if (path := files.get(source))}
-            texts = dict(read_each(_read, list(dict.fromkeys(wanted.values()))))
-            own = {each: _caption(path, texts[path], seconds[each], unused) for each, path in wanted.items()}
-            before = read_captions(dataset, part)
+        parts, taken_down = range(DatasetRecord.load_complete(dataset).manifest.blocks), kept_out(dataset)
+        catalogue_captions(dataset)
+        questions = _ask(dataset, parts, files) if any(files.values()) else {}
+        distinct = list(dict.fromkeys(questions.values()))
+        answers = dict(zip(distinct, readings.answer(distinct), strict=True))
+        readings.store()
+        ledgers = fragments(dataset, [*COLUMNS, "outcome", "labels"], parts)
+        for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
+            if not questions and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
+                done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
+                continue
+            kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
+            before = by_clip(stored)
             now = dict(before)
-            for row, source in zip(rows, sources, strict=True):
-                clip, path = row["clip_id"], wanted.get(source)
+            for clip, source, labels in zip(
+                kept["clip_id"].to_pylist(), _sources(kept), kept["labels"].to_pylist(), strict=True
+            ):
+                path, seconds = question = questions.get(source, ("", 0.0))
+                caption = _take(path, answers[question], unused) if path else None
                 by_build = clip in before and before[clip].source.startswith(BY_BUILD)
                 stays = clip in before and before[clip].source != FROM_FILE and not by_build
-                other = before[clip] if stays else of_table(row["labels"])
+                other = before[clip] if stays else of_table(labels)
                 if path and other:
                     now[clip] = other
                     unused.refuse(path, _outranked(other))
-                elif path and (caption := own[source]):
+                elif caption:
                     now[clip] = caption
-                    if seconds[source] >= LONG_S:
+                    if seconds >= LONG_S:
                         done.of_long_videos[path] = None
-                elif source in files and not (other or by_build) and not (path and isinstance(texts[path], OSError)):
+                elif source in files and not (other or by_build) and not isinstance(answers.get(question), OSError):
                     now.pop(clip, None)
-            done.samples += len(rows)
+            done.samples += len(kept)
             done.from_files += sum(caption.source == FROM_FILE for caption in now.values())
             if now != before:
                 lease.check()
@@ -81,53 +91,56 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
     return done
 
 
-def _with_copies(
-    ledgers: list[Path], files: Mapping[Source, str | None]
-) -> tuple[dict[Source, str | None], dict[Source, float]]:
-    """``files``, in which a video without one has that of its copy; and up to which second each source is known."""
-    found, seconds = dict(files), dict[Source, float]()
-    for row in _rows(read_fragments(ledgers, ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s"])):
-        source, original = (row["dataset"], row["source_key"]), (row["dataset"], row["duplicate_of"])
-        end_s = row["t0_s"] + (row["duration_s"] or 0.0)
-        seconds[source] = max(seconds.get(source, 0.0), end_s)
-        if original in found and not found[original]:
-            found[original] = files.get(source)
-    return found, seconds
+def catalogue_captions(dataset: Path) -> None:
+    """Bring the catalogue's copy of the captions up to date. The caller holds their lease."""
+    Catalogue(dataset).update([CAPTIONS], map_tasks)
 
 
-def _rows(tables: Iterator[pa.Table]) -> Iterator[dict[str, Any]]:
-    return (row for table in tables for row in table.to_pylist())
+def _ask(dataset: Path, parts: Sequence[int], files: Mapping[Source, str | None]) -> dict[Source, tuple[str, float]]:
+    """For each source with samples, its file or else its copy's, and up to which second the source is known."""
+    found, seconds, sampled = dict(files), dict[Source, float](), set[Source]()
+    columns = ["duplicate_of", "t0_s", "duration_s", "outcome"]
+    for _, ledger in fragments(dataset, ["dataset", "source_key", *columns], parts):
+        for source, copied, t0_s, lasts_s, outcome in zip(
+            _sources(ledger), *ledger.select(columns).to_pydict().values(), strict=True
+        ):
+            seconds[source] = max(seconds.get(source, 0.0), t0_s + (lasts_s or 0.0))
+            if outcome == "kept":
+                sampled.add(source)
+            if (original := (source[0], copied)) in found and not found[original]:
+                found[original] = files.get(source)
+    return {source: (path, seconds[source]) for source, path in found.items() if path and source in sampled}
 
 
-def _read(path: str) -> bytes | OSError | None:
+def _sources(rows: pa.Table) -> Iterator[Source]:
+    return zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
+
+
+def read_caption(path: str, video_s: float) -> tuple[str, None] | tuple[None, str]:
+    """The caption in a file, or why there is none. Raises ``OSError``."""
+    if (data := read_small(path, _MOST_KIB << 10)) is None:
+        return None, f"it has more than {_MOST_KIB} KiB, far too much for a caption; shorten it"
     try:
-        return read_small(path, _MOST_KIB << 10)
-    except OSError as error:
-        return error
+        text = decoded(data)
+    except ValueError as error:
+        return None, str(error)
+    return (one_line(text), None) if (reason := no_caption(text, video_s)) is None else (None, reason)
 
 
-def _caption(path: str, data: bytes | OSError | None, video_s: float, unused: Unused) -> Caption | None:
-    """The caption in a file that :func:`_read` has read. If there is none, ``unused`` learns why."""
-    reason: str | None
-    if data is None:
-        reason = f"it has more than {_MOST_KIB} KiB, far too much for a caption; shorten it"
-    elif isinstance(data, OSError):
-        reason = f"it cannot be read ({data.strerror}); fix that"
-    else:
-        try:
-            text = decoded(data)
-        except ValueError as error:
-            reason = str(error)
-        else:
-            if (reason := no_caption(text, video_s)) is None:
-                return Caption(one_line(text), FROM_FILE)
-    unused.refuse(path, reason)
-    return None
+def _take(path: str, answer: Any, unused: Unused) -> Caption | None:
+    """The caption in an answer of :func:`read_caption`. If there is none, ``unused`` learns why."""
+    text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
+    if text is None:
+        unused.refuse(path, reason)
+        return None
+    return Caption(text, FROM_FILE)
 
 
 def of_table(labels: str | None) -> Caption | None:
     """The caption in the user's list of clips, however its heading is capitalised."""
-    cells = json.loads(labels or "{}")
+    if not labels:
+        return None
+    cells = json.loads(labels)
     texts = (one_line(text) for name, text in cells.items() if name.lower() == "caption" and isinstance(text, str))
     return next((Caption(text, "label") for text in texts if text), None)
 

@@ -8,7 +8,8 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.building._neighbours.folders import DETAILS, Folders, read_each, read_small
+from faceloom.building._neighbours.folders import DETAILS, Folders, read_small
+from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.unused import Unused
 from faceloom.curation.manifest.clips import label_text, write_batches
 from faceloom.inputs._plain_text import one_line
@@ -30,20 +31,22 @@ class Details(NamedTuple):
     address: str | None
 
 
-def add_details(manifest: Path, folders: Folders, unused: Unused) -> dict[str, Details]:
+def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Readings) -> dict[str, Details]:
     """Fill in ``licence`` and the label of the address where the local ``manifest`` has none. Returns them by video."""
     files: dict[str, str] = {}
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches(_ROWS, columns=["path"]):
             videos = batch["path"].unique().to_pylist()
             files |= {video: found[0] for video in videos if (found := folders.beside(video, DETAILS))}
-    read = {}
-    for path, details in read_each(_read, list(dict.fromkeys(files.values()))):
-        if isinstance(details, str):
+    read, paths = {}, dict.fromkeys(files.values())
+    for path, details in zip(paths, readings.answer([(path,) for path in paths]), strict=True):
+        if isinstance(details, OSError):
+            unused.refuse(path, f"it cannot be read ({details.strerror}); fix that")
+        elif isinstance(details, str):
             unused.refuse(path, details)
         else:
             unused.use(path)
-            read[path] = details
+            read[path] = Details(*details)
     known = {video: read[path] for video, path in files.items() if path in read and any(read[path])}
     if known:
         write_batches(_filled(manifest, known), manifest)
@@ -63,14 +66,12 @@ def _filled(manifest: Path, known: dict[str, Details]) -> Iterator[pa.RecordBatc
             yield pa.RecordBatch.from_arrays([filled.get(name, batch[name]) for name in schema.names], schema=schema)
 
 
-def _read(path: str) -> Details | str:
-    """The details, or why there are none."""
+def read_details(path: str) -> Details | str:
+    """The details, or why there are none. Raises ``OSError``."""
     try:
         if (data := read_small(path, _MOST_MIB << 20)) is None:
             return f"it has more than {_MOST_MIB} MiB; write it again with yt-dlp --no-write-comments"
         info = json.loads(data)
-    except OSError as error:
-        return f"it cannot be read ({error.strerror}); fix that"
     except (ValueError, RecursionError):
         info = None
     if not isinstance(info, dict):

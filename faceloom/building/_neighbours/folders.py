@@ -5,25 +5,27 @@ import re
 import stat
 import unicodedata
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import Any
 
 from faceloom.curation.manifest._audio_files import UNMERGED
-from faceloom.curation.manifest.adapters.tree import _files, _is_video, _remote_files, absolute, is_companion
+from faceloom.curation.manifest.adapters.tree import (
+    _files,
+    _is_system_folder,
+    _is_video,
+    absolute,
+    is_companion,
+)
+from faceloom.shards._format.versions import etag_of
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import current, listing, read_bytes
-
-T = TypeVar("T")
 
 CAPTION, DETAILS = ".txt", ".info.json"
 SUBTITLES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", ".json3")
 _ENDING = re.compile(
     rf"(?:\.txt|\.info\.json|(?:\.[a-z]{{2,3}}(?:-[\w-]+)?)?(?:{'|'.join(map(re.escape, SUBTITLES))}))$", re.IGNORECASE
 )
-_READERS = 16
 
 
 class Folders:
@@ -38,10 +40,10 @@ class Folders:
         self.others: dict[str, list[str]] = {}
         self.unlisted: set[str] = set()
         self._named: dict[str, dict[tuple[str, str], list[str]]] = {}
+        self._etags: dict[str, str | None] = {}
         if self.root is not None:
-            walk = _remote_files if is_remote(footage) else _files
             found = defaultdict(list)
-            for path in walk(absolute(footage), lambda _: False, []):
+            for path in self._walk(footage) if is_remote(footage) else _files(absolute(footage), lambda _: False, []):
                 folder, _, name = f"{self.root}/{path}".rpartition("/")
                 found[folder].append(name)
             for folder, names in found.items():
@@ -64,6 +66,25 @@ class Folders:
         short = path.rpartition("/")[2] if self.root is None else path.removeprefix(f"{self.root}/")
         return os.fsencode(short).decode("utf-8", "backslashreplace").replace("\n", "\\n")
 
+    def version(self, path: str) -> str | None:
+        """A text that changes with a file of :meth:`beside`, without a request; None if there is none."""
+        if "://" in path:
+            return self._etags.get(path)
+        try:
+            status = os.stat(path)  # noqa: PTH116 - a Path costs more than the call
+        except OSError:
+            return None
+        return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+
+    def _walk(self, footage: Any) -> Iterator[str]:
+        """The relative paths below the remote ``footage``, from one listing."""
+        above = footage.path.rstrip("/") + "/"
+        for key, entry in footage.fs.find(footage.path, detail=True).items():
+            if not any(map(_is_system_folder, (path := key.removeprefix(above)).split("/")[:-1])):
+                if _ENDING.search(path):
+                    self._etags[f"{self.root}/{path}"] = etag_of(entry)
+                yield path
+
     def _add(self, folder: str, names: Sequence[str]) -> None:
         videos = set(filter(_is_video, names))
         others = sorted((name for name in names if name not in videos and not is_companion(name)), reverse=True)
@@ -85,7 +106,11 @@ class Folders:
             return []
         try:
             if is_remote(where := location(f"{folder}/" if folder else ".")):
-                return [entry["name"].rpartition("/")[2] for entry in listing(where) if entry["type"] == "file"]
+                files = {each["name"].rpartition("/")[2]: each for each in listing(where) if each["type"] == "file"}
+                self._etags |= {
+                    f"{folder}/{name}": etag_of(each) for name, each in files.items() if _ENDING.search(name)
+                }
+                return list(files)
             return os.listdir(where)  # noqa: PTH208 - only names are needed
         except FileNotFoundError:  # its videos fail in the ledger
             return []
@@ -105,18 +130,6 @@ def read_small(path: str, most_bytes: int) -> bytes | None:
     else:
         data = None if status.st_size > most_bytes else where.read_bytes()
     return data
-
-
-def read_each(read: Callable[[str], T], paths: Sequence[str]) -> Iterator[tuple[str, T]]:
-    """Each path with what ``read`` makes of it. Remote files are read side by side."""
-    if not any("://" in path for path in paths):
-        yield from zip(paths, map(read, paths), strict=True)
-        return
-    context = copy_context()  # it has the settings of the storage
-    with ThreadPoolExecutor(_READERS) as readers:
-        for at in range(0, len(paths), 64 * _READERS):
-            some = paths[at : at + 64 * _READERS]
-            yield from zip(some, readers.map(lambda path: context.copy().run(read, path), some), strict=True)
 
 
 def _composed(name: str) -> str:

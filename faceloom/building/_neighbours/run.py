@@ -5,15 +5,17 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 
-from faceloom.building._neighbours.captions import Source, give_captions
-from faceloom.building._neighbours.downloads import UNKNOWN, add_details
+from faceloom.building._neighbours.captions import Source, give_captions, read_caption
+from faceloom.building._neighbours.downloads import UNKNOWN, add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
+from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.unused import ADVICE, Unused
-from faceloom.curation.ledger import read_fragments
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import counted
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.places import fragments
+from faceloom.shards.dataset import DatasetRecord
 
 _OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
 _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
@@ -25,14 +27,18 @@ class Neighbours:
     """The files beside the videos of ``footage``, which was listed as the local file ``manifest``.
 
     Unless the footage ``is_manifest`` itself, this adds the licences and addresses of downloads to ``manifest``. Raises
-    :class:`UserError` if that cannot be read.
+    :class:`UserError` if that cannot be read. What an earlier run into ``dataset`` has read is not read again.
     """
 
-    def __init__(self, footage: Path, manifest: Path, config: BesideConfig, *, is_manifest: bool) -> None:
+    def __init__(
+        self, footage: Path, manifest: Path, config: BesideConfig, *, is_manifest: bool, dataset: Path | None = None
+    ) -> None:
         self._config, self._folders = config, Folders(footage)
         self._unused = Unused(self._folders)
         reads_details = config.downloads and not is_manifest
-        details = add_details(manifest, self._folders, self._unused) if reads_details else {}
+        self._details = Readings(dataset, "details", self._folders, read_details)
+        self._detailed: dict[Source, str] = {}
+        details = add_details(manifest, self._folders, self._unused, self._details) if reads_details else {}
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         self._captions: dict[Source, str | None] = {}
         self._licensed: dict[Source, str] = {}
@@ -53,6 +59,8 @@ class Neighbours:
                         self._unused.use(path)
             if video.rpartition("/")[0] not in self._folders.unlisted:  # its caption would look deleted
                 self._captions[source] = next(iter(found[CAPTION]), None)
+            if reads_details and found[DETAILS]:
+                self._detailed[source] = found[DETAILS][0]
             if video in details and details[video].licence == licence != UNKNOWN:
                 self._licensed[source] = licence
 
@@ -64,10 +72,13 @@ class Neighbours:
 
     def apply(self, dataset: Path) -> None:
         """Give the complete ``dataset`` the captions as they are now."""
-        self._notes += self._late_licences(dataset)
+        if self._detailed:
+            self._notes += self._compare_details(dataset)
         if not self._config.captions:
             return
-        done = give_captions(dataset, self._captions, self._unused)
+        done = give_captions(
+            dataset, self._captions, self._unused, Readings(dataset, "captions", self._folders, read_caption)
+        )
         if done.from_files:
             samples = counted(done.samples, "sample", grouped=True)
             self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
@@ -92,15 +103,16 @@ class Neighbours:
                 for dataset, key, path, licence in zip(*columns, strict=True):
                     yield (dataset, key), path, licence
 
-    def _late_licences(self, dataset: Path) -> Iterator[str]:
-        """A note if a video was decided under another licence than its file gives now."""
-        parts = range(DatasetRecord.load(dataset).manifest.blocks if self._licensed else 0)
-        late = {
-            row["source_key"]: None
-            for table in read_fragments([ledger_path(dataset, part) for part in parts], _OF_LICENCE)
-            for row in table.to_pylist()
-            if self._licensed.get((row["dataset"], row["source_key"]), row["licence"]) != row["licence"]
-        }
+    def _compare_details(self, dataset: Path) -> Iterator[str]:
+        """Remember the details, and give a note if a video was decided under another licence than its file gives now."""
+        late, files = dict[str, None](), set[str]()
+        with writing(dataset, "build", "build"):
+            for _, ledger in fragments(dataset, _OF_LICENCE, range(DatasetRecord.load(dataset).manifest.blocks)):
+                for corpus, key, licence in dict.fromkeys(zip(*ledger.to_pydict().values(), strict=True)):
+                    files.add(self._detailed.get((corpus, key), ""))
+                    if self._licensed.get((corpus, key), licence) != licence:
+                        late[key] = None
+            self._details.store(files)  # nothing of a video that was taken down
         if late:
             yield (
                 f"note: {self._unused.some(late)}: its {DETAILS} gives another licence than the dataset has recorded; "

@@ -14,6 +14,7 @@ from faceloom.curation.captions.store import Caption, read_captions, write_capti
 from faceloom.errors import UserError
 from faceloom.inputs._plain_text import one_line
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.captions import StoredCaptions, by_clip
 from faceloom.shards._format.left_out import unwanted
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
@@ -41,12 +42,16 @@ class Asking:
 
     def is_needed(self) -> bool:
         """Whether any sample waits for an answer."""
-        return any(self._waiting(read_captions(self._root, part)) for part in range(self.blocks))
+        return next(self._find_waiting(), None) is not None
 
     def parts(self) -> Iterator[tuple[int, list[Sample]]]:
         """Each part with the samples to ask for."""
-        taken_down = kept_out(self._root)
+        taken_down, unanswered = kept_out(self._root), set(self._find_waiting())
         for part in range(self.blocks):
+            if part not in unanswered:
+                self.open[part] = {}
+                yield part, []
+                continue
             self.open[part] = read_captions(self._root, part)
             waiting = self._waiting(self.open[part])
             samples = [sample for sample, _ in kept_samples(self._root, part, taken_down) if sample.clip_id in waiting]
@@ -84,6 +89,10 @@ class Asking:
                 captions[clip] = Caption(text, stand_in + UNANSWERED)
         if captions != before:
             write_captions(self._root, number, captions)
+
+    def _find_waiting(self) -> Iterator[int]:
+        tables = StoredCaptions(self._root).read(range(self.blocks))
+        return (part for part, table in enumerate(tables) if self._waiting(by_clip(table)))
 
     def _waiting(self, captions: dict[str, Caption]) -> set[str]:
         waiting = (clip for clip, caption in captions.items() if wants_an_answer(caption, again=self._again))

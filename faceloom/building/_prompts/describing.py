@@ -1,22 +1,25 @@
 """Describes the clips of one part of a dataset, as the trainer gets them."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from faceloom.building._prompts.motion import Motions
+from faceloom.building._prompts.motion import find_motion, open_analysis
 from faceloom.building._prompts.sentence import sentence
 from faceloom.building._prompts.view import View
 from faceloom.building._prompts.voice import voice_in
+from faceloom.curation._audio.said import Transcript
 from faceloom.curation.captions.measured import FIELDS
 from faceloom.curation.captions.sources import Sample, _Shown
 from faceloom.curation.exports._words import transcripts
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._format.analysis import Tables
 from faceloom.shards.dataset import ledger_path
 
 _AT_ONCE = 16
@@ -42,7 +45,7 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
         return
     (ledger,) = read_fragments([ledger_path(root, part)], ["clip_id", "of_clip"])
     clips = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in ledger.to_pylist()}
-    motions = Motions(root, part)
+    analysis = open_analysis(root, part)
     try:
         words = transcripts(root, part, [sample.clip_id for sample in samples])
     except UserError:  # an export that quotes them says so
@@ -54,15 +57,23 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
                 if isinstance(fields, UserError):
                     yield fields
                     continue
-                meta = fields["meta.json"]
-                seconds, height_px = view.seconds(meta), view.height_px(meta)
-                motion = motions.of(fields, clips[sample.clip_id], seconds)
-                voice = voice_in(meta, seconds, words.get(sample.clip_id), motion.lips_hz)
-                share = None if height_px is None else meta["statistics"]["face_height_px"] / height_px
-                frames = int((np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= seconds + 1e-3).sum())
-                x0, x1 = meta["valid_x0x1"]
-                shown = _Shown(frames, x0, x1, _HEARD[voice])
-                yield Described(replace(sample, _shown=shown), sentence(motion, share, voice))
+                key = sample.clip_id
+                text, shown = describe_fields(fields, view, words.get(key), partial(analysis, clips[key]))
+                yield Described(replace(sample, _shown=shown), text)
+
+
+def describe_fields(
+    fields: Mapping[str, Any], view: View, said: Transcript | None, fetch_analysis: Callable[[], Tables]
+) -> tuple[str, _Shown]:
+    """The measured sentence for a sample's decoded ``fields``, and what a captioner should see of it."""
+    meta = fields["meta.json"]
+    seconds, height_px = view.seconds(meta), view.height_px(meta)
+    motion = find_motion(fields, seconds, fetch_analysis)
+    voice = voice_in(meta, seconds, said, motion.lips_hz)
+    share = None if height_px is None else meta["statistics"]["face_height_px"] / height_px
+    frames = int((np.array(meta["pts_s"][: meta["n_valid"]]) - meta["pts_s"][0] <= seconds + 1e-3).sum())
+    x0, x1 = meta["valid_x0x1"]
+    return sentence(motion, share, voice), _Shown(frames, x0, x1, _HEARD[voice])
 
 
 def _read(sample: Sample) -> dict[str, Any] | UserError:

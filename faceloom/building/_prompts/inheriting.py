@@ -11,7 +11,8 @@ from faceloom.building._decisions.sources import Renaming, Source
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE
 from faceloom.host._plural import counted
-from faceloom.shards._format.captions import Caption, read_captions, write_captions
+from faceloom.shards._format.captions import Caption, StoredCaptions, by_clip, write_captions
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.places import Places, committed_parts, place_of, read_samples
 from faceloom.shards._format.sample_captions import FROM_LABEL, SampleCaptions
@@ -38,8 +39,8 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
             by_part[row["part"]][row["clip_id"]] = found.get(number) or of_sources[source]
     taken = lacking = 0
     with writing(dataset, "build", "captions") as lease:
-        for part, offered in by_part.items():
-            stored = read_captions(dataset, part)
+        before = map(by_clip, StoredCaptions(dataset).read(list(by_part)))
+        for (part, offered), stored in zip(by_part.items(), before, strict=True):
             wanting = [clip for clip in offered if clip not in stored or _is_remade(stored[clip])]
             if new := {clip: caption for clip in wanting if (caption := offered[clip])}:
                 lease.check()
@@ -60,9 +61,10 @@ def _is_remade(caption: Caption) -> bool:
 
 def _read_given(earlier: Path) -> _Given:
     captions, given = SampleCaptions(earlier, reviewed=False), []
-    for part in committed_parts(earlier):
-        if own := {clip: each for clip, each in captions.read(part).items() if not _is_remade(each)}:
-            rows = read_samples(earlier, [part]).to_pylist()
+    parts = committed_parts(earlier)
+    for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts), VOLUME_BLOCKS)):
+        if own := {clip: each for clip, each in by_clip(captions.read_table(some)).items() if not _is_remade(each)}:
+            rows = read_samples(earlier, some).to_pylist()
             given += [(row, own[row["clip_id"]]) for row in rows if row["clip_id"] in own]
     return given
 

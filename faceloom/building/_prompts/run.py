@@ -1,24 +1,34 @@
 """What a build does about its prompts: before it curates, and when the samples are made."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import astuple
+from functools import partial
 from pathlib import Path
 
 from rich.console import Console
 
+from faceloom.building._neighbours.captions import catalogue_captions
 from faceloom.building._prompts.asking import Asking
 from faceloom.building._prompts.captioner import Captioner, normalised
+from faceloom.building._prompts.in_writer import caption_sample, clear_uncommitted
 from faceloom.building._prompts.sentence import REVISION
-from faceloom.building._prompts.storing import stand_ins
+from faceloom.building._prompts.storing import find_unsettled, stand_ins
 from faceloom.building._prompts.summary import summary_lines
 from faceloom.building._prompts.view import View
 from faceloom.building._request import Request
-from faceloom.curation.captions.store import read_captions, write_captions
+from faceloom.curation._writing import Captioning
+from faceloom.curation.captions.store import write_captions
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host._counting import counting
 from faceloom.inputs._plain_text import one_line
-from faceloom.shards._format.inventory import has_file
+from faceloom.runtime._tasks import map_tasks
+from faceloom.runtime.cluster import connect
+from faceloom.runtime.lease import Lease
+from faceloom.shards._format.captions import StoredCaptions, by_clip
+from faceloom.shards._format.catalogue import LEAST_BLOCKS
+from faceloom.shards._format.inventory import expect_files, has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
 from faceloom.shards._format.receipts import kept_out
@@ -68,34 +78,43 @@ class Prompts:
         if self._captioner is not None and (downloads or not self._captioner.must_be_fetched):
             self._captioner.check()
 
-    def remember(self) -> None:
-        """Store the options, so that a run that resumes has them."""
-        if self._active:
-            with writing(self._root, "build", "captions"):
-                self._save()
+    def prepare(self, view: View | None, committed: Collection[int]) -> Captioning | None:
+        """Store the options, so that a run that resumes has them. Returns how the writers describe new samples.
+
+        None leaves that to :meth:`apply`: without a ``view``, or if the stored captions are of another one.
+        """
+        if not self._active:
+            return None
+        with writing(self._root, "build", "captions"):
+            self._save()
+            captioned = clear_uncommitted(self._root, committed)
+            if view is not None and not captioned:
+                # Without an inventory, a build that has described its samples would count as finished.
+                expect_files(self._root, [PROMPTS_NAME])
+                self._save(described=_fingerprint(view), asked=self._asked)
+        if view is None or self._record.described != _fingerprint(view):
+            return None
+        return Captioning(partial(caption_sample, view, self._record.caption), captioned)
 
     def apply(self, view: View, console: Console) -> None:
         """Store a caption for each sample of the complete dataset, as the trainer gets it in this ``view``."""
         if not self._active:
             return
-        described = fingerprint(view=astuple(view), revision=REVISION)
+        described = _fingerprint(view)
         redescribe, forget = described != self._record.described, self._asked != self._record.asked
         if forget:
             self.check()  # before the answers of another one are gone
-        with console.status("describing the samples"), writing(self._root, "build", "captions") as lease:
+        with writing(self._root, "build", "captions") as lease:
             if redescribe:  # an interrupted run leaves captions of both kinds
                 self._save(described=None)
-            taken_down, given = kept_out(self._root), self._record.caption
-            for part in range(DatasetRecord.load_complete(self._root).manifest.blocks):
-                captions = stand_ins(self._root, part, taken_down, view, given, redescribe=redescribe, forget=forget)
-                if captions != read_captions(self._root, part):
-                    lease.check()
-                    write_captions(self._root, part, captions)
+            self._settle(view, lease, redescribe=redescribe, forget=forget)
             self._save(described=described, asked=self._asked)
         if self._captioner is not None:
             work = Asking(self._root, view, again=self._request.captioner is not None)
             if work.is_needed():
                 self._captioner.ask(self._root, work, console, self._request.address)
+                with writing(self._root, "build", "captions"):
+                    catalogue_captions(self._root)
 
     def lines(self) -> Iterator[str]:
         """Where the prompts are from."""
@@ -105,10 +124,33 @@ class Prompts:
             option = shlex.join(["--captioner", self._left_behind])
             yield f"note: the build that was reused has a captioner; to ask it here, too, run this again with {option}"
 
+    def _settle(self, view: View, lease: Lease, **again: bool) -> None:
+        """Store the captions that the writers have not made, or that must be made ``again``."""
+        root, given = self._root, self._record.caption
+        catalogue_captions(root)
+        parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
+        if not (parts := parts if any(again.values()) else list(find_unsettled(root, parts, given))):
+            return
+        describe = partial(stand_ins, taken_down=kept_out(root), view=view, given=given, **again)
+        if len(parts) < LEAST_BLOCKS:
+            described = counting((describe(root, part) for part in parts), len(parts), "block")
+        else:
+            connect(self._request.address)
+            described = map_tasks(partial(describe, root.absolute()), parts, "block")
+        for part, captions, before in zip(parts, described, StoredCaptions(root).read(parts), strict=True):
+            if captions != by_clip(before):
+                lease.check()
+                write_captions(root, part, captions)
+        catalogue_captions(root)
+
     def _save(self, **changes: str | None) -> None:
         self._record = self._record.model_copy(update=changes)
         if not has_file(self._root, PROMPTS_NAME) or self._record != read_prompts(self._root):
             write_prompts(self._root, self._record)
+
+
+def _fingerprint(view: View) -> str:
+    return fingerprint(view=astuple(view), revision=REVISION)
 
 
 def _text(option: str, value: object) -> str | None:

@@ -1,6 +1,10 @@
 """Gives every sample of a build a caption without asking a model: the user's own, else ``--caption``, else a measured one."""
 
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.building._neighbours.captions import of_table
 from faceloom.building._prompts.describing import Described, describe
@@ -8,6 +12,8 @@ from faceloom.building._prompts.view import View
 from faceloom.curation.captions._by_build import BY_BUILD, GIVEN, MEASURED, UNANSWERED, is_stand_in
 from faceloom.curation.captions._captioning import kept_samples
 from faceloom.curation.captions.store import Caption, read_captions
+from faceloom.shards._format.captions import NO_CAPTIONS, StoredCaptions
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import KeptOut
 
 _OF_COMMAND = "measured"
@@ -45,6 +51,29 @@ def stand_ins(
         else:
             captions.pop(sample.clip_id, None)
     return captions
+
+
+def find_unsettled(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
+    """The parts whose captions :func:`stand_ins` may change, unless it is to redescribe or forget. Reads no sample."""
+    ledgers = fragments(root, ["clip_id", "outcome", "labels"], parts)
+    for (part, ledger), stored in zip(ledgers, StoredCaptions(root).read(parts), strict=True):
+        kept, captions = ledger.filter(pc.equal(ledger["outcome"], "kept")), NO_CAPTIONS if stored is None else stored
+        if not _is_settled(kept, captions.take(pc.index_in(kept["clip_id"], captions["clip_id"])), given):
+            yield part
+
+
+def _is_settled(samples: pa.Table, captions: pa.Table, given: str | None) -> bool:
+    sources = captions["caption_from"]
+    if sources.null_count:
+        return False
+    if given and any(each == _OF_COMMAND or each.startswith(MEASURED) for each in sources.unique().to_pylist()):
+        return False
+    if set(captions["caption"].filter(pc.starts_with(sources, GIVEN)).unique().to_pylist()) - {given}:
+        return False
+    if "labels" not in samples.column_names:
+        return True
+    labels = samples["labels"].cast(pa.string()).filter(pc.starts_with(sources, BY_BUILD)).unique()
+    return not any(map(of_table, labels.filter(pc.match_substring(labels, "caption", ignore_case=True)).to_pylist()))
 
 
 def wants_an_answer(caption: Caption | None, *, again: bool) -> bool:

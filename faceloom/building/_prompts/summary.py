@@ -25,14 +25,14 @@ def summary_lines(root: Path) -> Iterator[str]:
     table = SampleTable(root)
     trigger, sources, different, unanswered = table.sources.captions.trigger, Counter[str](), set[int](), 0
     for batch in table.batches(COLUMNS):
-        for text, origin in zip(*batch.to_pydict().values(), strict=True):
-            different.add(hash(text))
-            if text is None:
-                sources["with the default text"] += 1
+        different.update(map(hash, batch["caption"].unique().to_pylist()))
+        for origin, samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):
+            if origin is None:
+                sources["with the default text"] += samples
             else:
                 source = origin.removesuffix(UNANSWERED)
-                sources[_WORDS.get(source, f"from {source.removeprefix(BY_BUILD)}")] += 1
-                unanswered += source != origin
+                sources[_WORDS.get(source, f"from {source.removeprefix(BY_BUILD)}")] += samples
+                unanswered += samples * (source != origin)
     if not sources:
         return
     line = f"prompts: {', '.join(f'{number:,} {words}' for words, number in sources.most_common())}"

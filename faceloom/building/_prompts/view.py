@@ -1,6 +1,7 @@
 """Which crop and span of a sample the trainer gets."""
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from faceloom.building._request import ExportOptions, Request
@@ -10,6 +11,8 @@ from faceloom.curation.exports._shapes import crops_of
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.exports.targets import target_of
+from faceloom.shards._format.inventory import has_file
+from faceloom.shards.dataset import RECORD_NAME
 
 _SLACK_S = 0.002
 """Some files round their times to milliseconds."""
@@ -29,12 +32,10 @@ class View:
     @classmethod
     def of(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
-        from faceloom.building._takedown import Beside  # imports DuckDB
-
         if request.target is not None and options is not None:
             target, lengths = target_of(request.target, None), options.frames
             crops = crops_of(target, options.size, options.framing, config.export)
-        elif (export := Beside.of(request.dataset).export) is not None:
+        elif (export := _find_export(request.dataset)) is not None:
             record = read_record(export)
             target, lengths, crops = record.target, record.lengths, record.crops
         else:
@@ -56,3 +57,11 @@ class View:
 
     def _whole(self, meta: dict[str, Any]) -> dict[str, Any]:
         return long_enough(meta, self.fps, self.lengths[-1]) if self.lengths else meta
+
+
+def _find_export(dataset: Path) -> Path | None:
+    if not has_file(dataset, RECORD_NAME):
+        return None
+    from faceloom.building._takedown import Beside  # imports DuckDB
+
+    return Beside.of(dataset).export
