@@ -1,95 +1,143 @@
-"""What grows with the number of blocks: requests to a remote output, and the time to gather signatures.
+"""Does a build hold at 10 000 hours? The driver's time and memory, requests to the output, and a projection from them.
 
-    python -m bench.scale [--blocks 2 6] [--tracks 20000 200000] [--before CHECKOUT]
+    python -m bench.scale FOLDER [--samples 100000 1000000] [--calls 15000] [--blocks 2 6]
 
-Requests are counted on a mock S3, in real builds of two sizes and in their repetitions. A block has one short clip of the
-demo's footage. The table has the difference, divided by the further blocks. Leases are renewed by time, and do not count.
+The real ``build`` runs with stand-ins for the analysis: once, again with nothing new, and with 1 % more videos. The large
+runs decide a block per task, and a run of ``--calls`` samples measures the engine's own calls. Requests are counted in small
+real builds. FOLDER needs 14 GB for a million samples, and keeps each measurement, so the same command resumes.
 """
 
 import argparse
-import os
-import re
+import json
+import shutil
 import subprocess
 import sys
-import tempfile
-from collections import Counter
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
-import numpy as np
+from faceloom.building._forecast import overhead
+from faceloom.building._forecast.footage import Footage
+from faceloom.building._forecast.machines import described, gpu_of
+from faceloom.building._forecast.measured import COSTS
+from faceloom.building._forecast.pace import pace_of
+from faceloom.building._forecast.work import PIXELS_OF_720P, curation_work
+from faceloom.building._recipe import Recipe
+from faceloom.curation.preflight import pool_sizes
 
-from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.shards._format.signatures import MOTIONS, Signature, write_signatures
-from tests import fetched
-from tests.s3 import BUCKET, Endpoint, s3_endpoint
+_HOURS, _FILES, _MACHINE = 10_000, 1_000_000, "cores=128,gib=1024,gpus=8,gpu=A800,nodes=16"
+_SAMPLES_PER_VIDEO = 3
+_OPEN = """import sys, time
+from faceloom.shards.reader import ShardedDataset
+start = time.monotonic()
+assert len(ShardedDataset(sys.argv[1], ["meta.json"], leave_out=True))
+print(time.monotonic() - start)"""
+_BEFORE_CLOSING = ("setup", "list", "plan", "engine")
 
-_SETTINGS = (
-    *("character.min_face_px=40", "motion.min_head_range_deg=1", "crop.max_upscale=6", "window.min_frames=12"),
-    *("flow.model=none", "face.encoder=none", "sample_video.preset=ultrafast", "run.block_clips=1"),
-    *("run.face.workers=1", "run.flow.workers=1"),
-)
-_BLOCK_TRACKS = 28
-_GATHER = """import sys, time, pathlib, pyarrow as pa
-from faceloom.shards._format.signatures import gathered
-ids, start = pa.array([f"{number:016x}" for number in range(int(sys.argv[2]))]), time.process_time()
-with gathered([pathlib.Path(sys.argv[1])], [ids]):
-    print(f"{time.process_time() - start:.1f}", end="")"""
+Run = dict[str, Any]
 
 
 def main() -> None:
-    """Print a line for each measurement and checkout."""
+    """Print each measurement, then the projection."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--samples", type=int, nargs="+", default=[100_000, 1_000_000])
+    parser.add_argument("--calls", type=int, default=15_000)
     parser.add_argument("--blocks", type=int, nargs=2, default=[2, 6])
-    parser.add_argument("--tracks", type=int, nargs="*", default=[20_000, 200_000])
-    parser.add_argument("--before", type=Path, metavar="CHECKOUT")
     given = parser.parse_args()
-    checkouts = {"now": Path(__file__).parents[1]} | ({"before": given.before} if given.before else {})
-    for name, checkout in checkouts.items():
-        with tempfile.TemporaryDirectory() as folder, s3_endpoint() as s3:
-            command = partial(_run, checkout, s3.environment, "-m", "faceloom")
-            for run, counts in count_requests(s3, Path(folder), command, given.blocks).items():
-                print(f"{name}, {run}: {sum(counts.values()):g} requests per block: {counts}", flush=True)
-    for tracks in given.tracks:
-        with tempfile.TemporaryDirectory() as folder:
-            _write_tracks(Path(folder), tracks)
-            for name, checkout in checkouts.items():
-                print(f"{name}: {tracks:,} signatures in {_run(checkout, {}, '-c', _GATHER, folder, tracks)} CPU s")
+    folder = given.folder
+    if not (folder / "template.pickle").exists():
+        subprocess.run([sys.executable, "-m", "bench.scale_build", folder, "analyse"], check=True)
+    grown = [_grow(folder / str(samples), samples // _SAMPLES_PER_VIDEO + 1) for samples in given.samples]
+    calls = _build(folder / "calls", "first", given.calls // _SAMPLES_PER_VIDEO)
+    requests = _measure(folder / "requests.json", "-m", "bench.scale_requests", "--blocks", *given.blocks)
+    for name, counts in requests.items():
+        print(f"{name}: {sum(counts.values()):g} requests per block: {counts}")
+    call_s = calls["cpu_s"]["engine"] / calls["samples"]
+    print(
+        f"the engine: {1000 * call_s:.2f} CPU ms per sample, {1000 * calls['loop_s'] / calls['samples']:.2f} in its loop"
+    )
+    for first, more in grown:
+        own, new = (_sum_cpu_s(each, "list") for each in (first, more))
+        whole = (new + call_s * (more["samples"] - first["samples"])) / (own + call_s * first["samples"])
+        print(
+            f"1 % more than {first['samples']:,} ÷ the first run: {whole:.3f}; without the engine's calls {new / own:.3f}"
+        )
+    (small, _), (large, _) = grown[0], grown[-1]
+    print(
+        f"{large['samples'] / small['samples']:.1f} × the samples: {_sum_cpu_s(large) / _sum_cpu_s(small):.1f} × the CPU time"
+    )
+    print(*_project(large, calls, requests["build"]), sep="\n")
 
 
-def count_requests(
-    s3: Endpoint, folder: Path, command: Callable[..., object], sizes: Sequence[int]
-) -> dict[str, dict[str, float]]:
-    """The requests for each further block, by kind, of a ``build`` and of its ``repetition``. ``command`` runs Faceloom."""
-    footage, found = str(fetched.model("demo/carphone_pristine.mp4")), {"build": Counter(), "repetition": Counter()}
-    s3.empty()
-    settings = [word for setting in _SETTINGS for word in ("--set", setting)]
-    for blocks, count in zip(sizes, (Counter.subtract, Counter.update), strict=True):
-        manifest = folder / f"{blocks}.parquet"
-        write_manifest([Clip("talks", f"{number}.mp4", footage, 0.0, 1.4) for number in range(blocks)], manifest)
-        for counts in found.values():
-            s3.lines.clear()
-            command("build", manifest, "--out", f"s3://{BUCKET}/{blocks}", *settings)
-            count(counts, [_classify(line) for line in s3.lines if "driver." not in line])
-    further = sizes[1] - sizes[0]
-    return {run: {kind: n / further for kind, n in counts.most_common() if n} for run, counts in found.items()}
+def _grow(folder: Path, videos: int) -> tuple[Run, Run]:
+    sizes = {"first": videos, "again": videos, "more": round(1.01 * videos)}
+    first, _, more = (_build(folder, name, size, "--by-block") for name, size in sizes.items())
+    _measure(folder / "drop.json", "-m", "bench.scale_build", folder, "drop")
+    print(
+        f"opening with drops: {_measure(folder / 'open.json', '-c', _OPEN, folder / 'out/dataset'):.2f} s", flush=True
+    )
+    return first, more
 
 
-def _classify(request: str) -> str:
-    """Such as ``GET ledger``."""
-    folder = re.search(r"/dataset/([\w.]+)", request)
-    return "listing" if "list-type" in request else f"{request.split()[0]} {folder[1] if folder else 'other'}"
+def _build(folder: Path, name: str, videos: int, *options: str) -> Run:
+    folder.mkdir(exist_ok=True)
+    shutil.copy(folder.with_name("template.pickle"), folder)
+    if name == "first" and not (folder / "first.json").exists():  # a build that resumed would look cheap
+        shutil.rmtree(folder / "out", ignore_errors=True)
+    run = _measure(folder / f"{name}.json", "-m", "bench.scale_build", folder, "build", videos, *options)
+    steps = ", ".join(f"{step} {seconds:.1f}" for step, seconds in run["cpu_s"].items() if seconds >= 0.05)
+    size = f"{run['samples']:,} samples in {run['blocks']:,} blocks"
+    print(f"{name}, {size}: {max(run['peak_mib'].values())} MiB, {_sum_cpu_s(run):.1f} CPU s ({steps})", flush=True)
+    return run
 
 
-def _write_tracks(root: Path, tracks: int) -> None:
-    signature = Signature(np.ones(30, np.uint64), np.ones((30, MOTIONS), np.int8))
-    for part, start in enumerate(range(0, tracks, _BLOCK_TRACKS)):
-        write_signatures(root, part, [(f"{number:016x}", signature) for number in range(start, start + _BLOCK_TRACKS)])
+def _measure(result: Path, *arguments: object) -> Any:
+    """What Python prints last with these ``arguments``, as JSON."""
+    if not result.exists():
+        result.write_text(subprocess.check_output([sys.executable, *map(str, arguments)], text=True).splitlines()[-1])
+    return json.loads(result.read_text())
 
 
-def _run(checkout: Path, variables: dict[str, str], *arguments: object) -> str:
-    environment = os.environ | variables | {"PYTHONPATH": str(checkout.absolute())}
-    return subprocess.check_output([sys.executable, "-P", *map(str, arguments)], env=environment, text=True)
+def _sum_cpu_s(run: Run, *but: str) -> float:
+    return sum(seconds for step, seconds in run["cpu_s"].items() if step not in but)
+
+
+def _project(large: Run, calls: Run, requests: dict[str, float]) -> Iterator[str]:
+    """The forecast of ``--plan``, with the costs that were just measured in place of its stored ones."""
+    samples, closing_s = large["samples"], _sum_cpu_s(large, *_BEFORE_CLOSING)
+    waited_s = sum(seconds for step, seconds in large["wall_s"].items() if step not in _BEFORE_CLOSING) - closing_s
+    written = sum(count for kind, count in requests.items() if kind.startswith("PUT"))
+    costs = {
+        "PLAN_S_PER_FILE": (large["cpu_s"]["list"] + large["cpu_s"]["plan"]) * _SAMPLES_PER_VIDEO / samples,
+        "DISPATCH_S_PER_CALL": calls["loop_s"] / calls["samples"] / (1 + 1 / _SAMPLES_PER_VIDEO),
+        "CLOSING_S_PER_SAMPLE": closing_s / samples,
+        "TASKS_S_PER_SAMPLE": max(0.0, waited_s) * large["cores"] / samples,
+        "WRITER_REQUESTS_PER_BLOCK": written,
+        "CLOSING_REQUESTS_PER_BLOCK": sum(requests.values()) - written,
+    }
+    yield from (f"{name} = {cost:.2g}  # stored: {getattr(overhead, name):g}" for name, cost in costs.items())
+    hardware = described(_MACHINE)
+    config, footage = (
+        Recipe().settings(hardware),
+        Footage(_HOURS * 3600, _FILES, _HOURS * 3600 / _FILES, PIXELS_OF_720P),
+    )
+    sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in hardware.nodes[0]}, config)
+    work = curation_work(footage, config, gpu_of(hardware), COSTS)
+    fetched = footage.seconds * PIXELS_OF_720P * overhead.SOURCE_BYTES_PER_PIXEL
+    counts = _FILES, _FILES, _FILES, work.samples, overhead.count_blocks(_HOURS)
+    load = overhead.Load(*counts, work.dataset_bytes, fetched_bytes=fetched, remote_out=True, prompts_s=work.closing_s)
+    with patch.multiple(overhead, **costs):
+        besides = overhead.estimate_overhead(load, len(hardware.nodes), hardware.total("CPU"))
+    alone, whole = (
+        pace_of(work, footage, hardware, config.run, sizes, each) for each in (overhead.Overhead({}, {}), besides)
+    )
+    yield f"projected for {_HOURS:,} h in {_FILES:,} files on S3, {work.samples:,.0f} samples, {_MACHINE}:"
+    for name, parts in (("side by side", whole.busy_s), ("added", whole.added_s)):
+        yield f"  {name}: " + ", ".join(f"{part} {seconds / 3600:.2f} h" for part, seconds in parts.items())
+    all_h, curation_h = whole.seconds / 3600, alone.curation_s / 3600
+    yield f"  all {all_h:.2f} h ÷ curation {curation_h:.2f} h = {all_h / curation_h:.2f}"
 
 
 if __name__ == "__main__":

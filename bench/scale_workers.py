@@ -6,13 +6,16 @@ copy. A sample has one frame of landmarks and no pictures, so that a million fit
 
 import json
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
 
 from bench.copies import _LOOKS, _make_up
+from faceloom.curation._writing import Written, write_block
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -126,6 +129,29 @@ class StandIn:
         at -= (_COPY_EVERY - 1) * (at % _COPY_EVERY == _COPY_EVERY - 1)
         own = slice(2 * at, 2 * at + 2)
         return list(map(Signature, self._faces[own], self._motion[own])), list(self._embeddings[own].astype(np.float32))
+
+
+def decide_block(worker: type[StandIn], job: tuple[list[Clip], tuple[Any, ...]]) -> Written:
+    """Decide the clips of a block in one task, and give them to the real writer with its other arguments."""
+    (clips, (root, part, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
+    for clip in clips:
+        *drafts, analysis, (first, *further) = work._decide_as_stream(clip)
+        decisions += [replace(first, _analysis=analysis), *further]
+        samples += drafts
+    captions: dict[int, Any] = {}
+
+    def describe_once(decision: Decision, *sample: Any) -> Any:
+        if decision.window not in captions:
+            captions[decision.window] = describe(decision, *sample)
+        return captions[decision.window]
+
+    with patch("ray.get", lambda value: value):
+        return write_block._function(root, part, decisions, samples, *settings, describe_once)
+
+
+@cache
+def _start(worker: type[StandIn]) -> StandIn:
+    return worker()
 
 
 def _change(table: pa.Table, **columns: Any) -> pa.Table:

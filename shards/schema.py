@@ -13,6 +13,7 @@ import json
 import re
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -207,17 +208,25 @@ def _field(name: str) -> Field:
 
 
 def _read_npy(name: str, data: bytes) -> np.ndarray:
-    stream = io.BytesIO(data)
     try:
-        version = np.lib.format.read_magic(stream)
-        if version != (1, 0):
-            raise ValueError(f"npy version {version}, expected (1, 0)")
-        shape, fortran_order, dtype = np.lib.format.read_array_header_1_0(stream)
-        if fortran_order or dtype.hasobject:
-            raise ValueError("expected plain numbers in C order")
-        return np.frombuffer(data, dtype, offset=stream.tell()).reshape(shape)
+        offset = 10 + int.from_bytes(data[8:10], "little")
+        shape, dtype = _parse_npy_header(bytes(data[:offset]))
+        return np.frombuffer(data, dtype, offset=offset).reshape(shape)
     except ValueError as error:
         raise ValueError(f"{name}: not a usable .npy file: {error}") from None
+
+
+@lru_cache(maxsize=64)
+def _parse_npy_header(header: bytes) -> tuple[tuple[int, ...], np.dtype[Any]]:
+    """NumPy parses a header as Python, which is slow, and all samples have the same few."""
+    stream = io.BytesIO(header)
+    version = np.lib.format.read_magic(stream)
+    if version != (1, 0):
+        raise ValueError(f"npy version {version}, expected (1, 0)")
+    shape, fortran_order, dtype = np.lib.format.read_array_header_1_0(stream)
+    if fortran_order or dtype.hasobject:
+        raise ValueError("expected plain numbers in C order")
+    return shape, dtype
 
 
 def _write_bfloat16(bits: np.ndarray) -> bytes:

@@ -86,7 +86,12 @@ class Setup:
                     self.earlier.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
                 self.neighbours = Neighbours(
-                    footage, manifest, self.config.beside, is_manifest=given, dataset=self.request.dataset
+                    footage,
+                    manifest,
+                    self.config.beside,
+                    is_manifest=given,
+                    dataset=self.request.dataset,
+                    join=self._join_running_cluster,
                 )
                 self.wanted = Wanted.of(self.request, self.config, manifest, self.reused_dataset, downloads=downloads)
                 self.config = self.wanted.fitted(self.config)

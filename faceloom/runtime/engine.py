@@ -40,6 +40,8 @@ _GPU_FAULTS = 20
 _WRITERS_PER_NODE = 2
 _WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
 """For the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might never start."""
+_MANY_CALLS = 64
+"""A turn of the loop visits every call that is under way. From so many on, it handles all that have ended."""
 _TICK_S = 0.5
 _RESIZE_S = 5.0
 _STARVED_S = 30.0
@@ -196,6 +198,8 @@ class Engine(Generic[ItemT, ResultT]):
                 return
             waiting = self._awaited()
             ready, _ = ray.wait(waiting, num_returns=1, timeout=_TICK_S) if waiting else ([], [])
+            if ready and len(waiting) >= _MANY_CALLS:
+                ready, _ = ray.wait(waiting, num_returns=len(waiting), timeout=0)
             for ref in ready:
                 self._came(ref)
             self._write_complete()  # an interruption from here on finishes what is being written

@@ -15,6 +15,7 @@ import pytest
 from markdown_it import MarkdownIt
 
 from faceloom.building._footage import is_given_manifest, list_footage
+from faceloom.building._neighbours.folders import read_small
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._neighbours.wording import no_caption
 from faceloom.building._recipe import Recipe
@@ -54,7 +55,9 @@ class Project:
     def list(self, footage=None, config=NEW):
         footage = footage or self.folder
         list_footage(footage, self.manifest)
-        return Neighbours(footage, self.manifest, config, is_manifest=is_given_manifest(footage, ()))
+        return Neighbours(
+            footage, self.manifest, config, is_manifest=is_given_manifest(footage, ()), dataset=self.dataset
+        )
 
     @property
     def clips(self):
@@ -336,3 +339,25 @@ def test_unused_files_are_listed_by_kind_in_a_few_lines(here):
         "not used: stills/000.jpg, stills/001.jpg and 298 more: images are not read",
         "not used: 100 other files (2 .1, 1 .10, 1 .11, 1 .12, 1 .13, 1 .14, …)",
     ]
+
+
+def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
+    anywhere.videos("a.mp4", "b.mp4")
+    anywhere.write({"a.txt": "a man", "b.txt": "a boy", "a.info.json": '{"license": "CC0"}', "b.info.json": "{"})
+    anywhere.build()
+    (anywhere.dataset / "catalogue").mkdir()
+    said, read = anywhere.build(), []
+    for module in ("captions", "downloads"):
+        monkeypatch.setattr(
+            f"faceloom.building._neighbours.{module}.read_small",
+            lambda path, most: read.append(path.rpartition("/")[2]) or read_small(path, most),
+        )
+    assert anywhere.build() == said
+    assert "b.info.json: it is damaged" in said
+    assert ([clip.licence for clip in anywhere.clips], read) == (["CC0", "unknown"], [])
+    # The ledger lacks this video, as it lacks one that was taken down.
+    anywhere.write({"b.txt": "a lad", "c.mp4": "c", "c.txt": "secret", "c.info.json": '{"license": "secret"}'})
+    anywhere.build()
+    assert (anywhere.captions, read) == ({"a.mp4": "a man", "b.mp4": "a lad"}, ["c.info.json", "b.txt"])
+    stored = str([pq.read_table(path).to_pylist() for path in anywhere.dataset.glob("catalogue/beside-*")])
+    assert [word for word in ("a lad", "CC0", "a boy", "secret") if word in stored] == ["a lad", "CC0"]

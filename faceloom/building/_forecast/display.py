@@ -89,7 +89,7 @@ def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | No
         export_bytes=work.export_bytes,
         fetched_bytes=source_bytes * plan._listed._has_urls(),
         remote_out=is_remote(plan.out),
-        tasks_s=work.closing_s,
+        prompts_s=work.closing_s,
     )
 
 

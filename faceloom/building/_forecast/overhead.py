@@ -17,8 +17,11 @@ DISPATCH_S_PER_CALL = 0.0013
 """In the driver, during curation. Each piece and each sample is a call."""
 WRITER_S_PER_GB = 6.1
 CLOSING_S_PER_SAMPLE = 0.002
-CLOSING_S_PER_BLOCK = 0.0
-"""Both in the driver, after curation."""
+"""In the driver, after curation."""
+TASKS_S_PER_SAMPLE = 0.0005
+"""On the cluster, after curation: the catalogue, and the searches for people and copies."""
+_CLOSING_TASKS = 8
+"""The search for people has no more at once."""
 
 # Counted requests.
 LENGTH_REQUESTS_PER_FILE = 4
@@ -49,8 +52,8 @@ class Load:
     fetched_bytes: float = 0.0
     """The size of the footage, if that is remote."""
     remote_out: bool = False
-    tasks_s: float = 0.0
-    """CPU seconds of the closing steps that run on the cluster, such as the prompts."""
+    prompts_s: float = 0.0
+    """CPU seconds in the writers."""
 
 
 @dataclass(frozen=True)
@@ -75,16 +78,16 @@ def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
     length_s = LENGTH_S_PER_FILE / min(readers, cores) + remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
     # Workers wait for their transfers. At worst, the export fetches all sources again.
     moved = load.fetched_bytes * (2 if load.export_bytes else 1) + load.remote_out * load.export_bytes
-    closing_s = load.samples * CLOSING_S_PER_SAMPLE + load.blocks * CLOSING_S_PER_BLOCK
+    closing_s = load.samples * (CLOSING_S_PER_SAMPLE + TASKS_S_PER_SAMPLE / min(cores, _CLOSING_TASKS))
     added_s = {
         "listing": load.files * (PLAN_S_PER_FILE + remote_in * REMOTE_LISTING_S_PER_FILE),
         "lengths": load.unread * length_s,
         "transfers": moved / STREAM_BYTES_PER_S / max(1.0, min(cores, load.pieces)),
-        CLOSING: closing_s + load.tasks_s / min(tasks, load.blocks),
+        CLOSING: closing_s,
         "requests": load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_S,
     }
     upload_s = load.dataset_bytes / STREAM_BYTES_PER_S + load.blocks * WRITER_REQUESTS_PER_BLOCK * REQUEST_S
-    writing_s = load.dataset_bytes / 1e9 * WRITER_S_PER_GB + load.remote_out * upload_s
+    writing_s = load.dataset_bytes / 1e9 * WRITER_S_PER_GB + load.prompts_s + load.remote_out * upload_s
     # A sample may change its node twice: to its flow worker, and to its writer.
     sent = load.fetched_bytes + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
     busy_s = {

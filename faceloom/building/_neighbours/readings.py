@@ -29,11 +29,21 @@ _READERS, _TASK_FILES = 16, 1024
 
 
 class Readings:
-    """The answers of ``read``, which gets a :data:`Question` and returns JSON values, in the catalogue of ``dataset``."""
+    """The answers of ``read``, which gets a :data:`Question` and returns JSON values, in the catalogue of ``dataset``.
 
-    def __init__(self, dataset: Path | None, name: str, folders: Folders, read: Callable[..., Any]) -> None:
+    ``join`` connects to the build's cluster, if that is running. It then reads the files, if they are many.
+    """
+
+    def __init__(
+        self,
+        dataset: Path | None,
+        name: str,
+        folders: Folders,
+        read: Callable[..., Any],
+        join: Callable[[], object] | None,
+    ) -> None:
         self._dataset, self._file = dataset, f"{CATALOGUE_FOLDER}/beside-{name}.parquet"
-        self._folders, self._read = folders, read
+        self._folders, self._read, self._join = folders, read, join
         self._stored = self._current = _SCHEMA.empty_table()
         self._paths: list[str] = []
 
@@ -49,6 +59,8 @@ class Readings:
         groups = [
             [questions[at] for at in new[start : start + _TASK_FILES]] for start in range(0, len(new), _TASK_FILES)
         ]
+        if len(groups) > 1 and self._join is not None:
+            self._join()
         read = chain.from_iterable(map_tasks(partial(_read_files, self._read), groups, None))
         for at, answer in zip(new, counting(read, len(new), "file"), strict=True):
             answers[at] = answer

@@ -1,6 +1,6 @@
 """What a build does with the files beside its videos: when it lists the footage, and when the samples are made."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -31,12 +31,20 @@ class Neighbours:
     """
 
     def __init__(
-        self, footage: Path, manifest: Path, config: BesideConfig, *, is_manifest: bool, dataset: Path | None = None
+        self,
+        footage: Path,
+        manifest: Path,
+        config: BesideConfig,
+        *,
+        is_manifest: bool,
+        dataset: Path | None = None,
+        join: Callable[[], object] | None = None,
     ) -> None:
         self._config, self._folders = config, Folders(footage)
         self._unused = Unused(self._folders)
         reads_details = config.downloads and not is_manifest
-        self._details = Readings(dataset, "details", self._folders, read_details)
+        self._details = Readings(dataset, "details", self._folders, read_details, join)
+        self._texts = Readings(dataset, "captions", self._folders, read_caption, join)
         self._detailed: dict[Source, str] = {}
         details = add_details(manifest, self._folders, self._unused, self._details) if reads_details else {}
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
@@ -76,9 +84,7 @@ class Neighbours:
             self._notes += self._compare_details(dataset)
         if not self._config.captions:
             return
-        done = give_captions(
-            dataset, self._captions, self._unused, Readings(dataset, "captions", self._folders, read_caption)
-        )
+        done = give_captions(dataset, self._captions, self._unused, self._texts)
         if done.from_files:
             samples = counted(done.samples, "sample", grouped=True)
             self._notes.append(f"captions: from text files for {done.from_files:,} of {samples}")
