@@ -41,12 +41,13 @@ def main() -> None:
         "faceloom.open().loader()": lambda: faceloom.open(root).loader(["meta.json"], 512).close(),
         "faceloom.open().webdataset()": lambda: faceloom.open(root).webdataset(),
     }
+    pa.array([])  # PyArrow imports pandas at its first use
     for number, (name, read) in enumerate(readers.items()):
         append_decisions(root, [_drop("clip", number)])
         DatasetRecord._parse.cache_clear()
-        began = time.process_time()
+        began, clock = time.process_time(), time.monotonic()
         read()
-        print(f"{name}: {time.process_time() - began:.2f} CPU seconds")
+        print(f"{name}: {time.process_time() - began:.2f} CPU seconds, {time.monotonic() - clock:.2f} s")
     print(f"training gets {faceloom.open(root).count():,} samples")
 
 

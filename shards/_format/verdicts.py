@@ -67,9 +67,8 @@ def find_dropped_and_kept(root: Path, parts: Sequence[int] | None) -> tuple[pa.T
         in_sources.append(table.filter(is_named))
     samples, named = pa.concat_tables(ids), pa.concat_tables(in_sources).combine_chunks()
     is_dropped, lanes = np.zeros(len(samples), bool), None
-    if (of_people := [each for each in decisions if each.of == "person"]) and len(
-        people := read_people(root, OF_PEOPLE)
-    ):
+    of_people = [each for each in decisions if each.of == "person"]
+    if of_people and len(people := read_people(root, OF_PEOPLE)):
         is_near = pc.or_(pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named["track"]))
         # To the judge, no lanes at all would mean that nobody has looked for people.
         lanes = people.filter(is_near).combine_chunks() if pc.any(is_near).as_py() else people[:1]

@@ -121,8 +121,10 @@ class Join:
             return self
         parts = tuple(replace(part, skipped=skipped.get(part.base.part, "")) for part in self.parts)
         # The JSON of the digest and a list of ids for each part, without making an object of every id.
-        lists = (json.dumps([part.skipped]).replace(" ", '", "') if part.skipped else "[]" for part in parts)
-        digest = hashlib.sha256(f'["{self.digest}", {", ".join(lists)}]'.encode())
+        digest = hashlib.sha256(f'["{self.digest}"'.encode())
+        for part in parts:
+            digest.update(b', ["%b"]' % part.skipped.encode().replace(b" ", b'", "') if part.skipped else b", []")
+        digest.update(b"]")
         return replace(self, digest=digest.hexdigest(), parts=parts)._count()
 
     @property

@@ -20,6 +20,7 @@ from torch.distributed.checkpoint.filesystem import FileSystemReader
 from torch.distributed.checkpoint.state_dict_loader import load as dcp_load
 
 from faceloom.errors import UserError
+from faceloom.shards.plan import Plan
 from faceloom.storage.location import location
 from faceloom.training.batches.prepared import Preparer
 from faceloom.training.checkpoint import latest_checkpoint
@@ -225,6 +226,18 @@ def test_a_run_keeps_the_samples_that_it_began_with_whatever_is_decided_later(
     assert train(begun)
     assert set(seen) == {clip(number).clip_id for number in (1, 2, 3)}
     assert "the run keeps 1 sample" in capfd.readouterr().out
+
+
+def test_a_run_that_began_with_fixed_windows_keeps_them(
+    dataset: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("faceloom.shards.plan.WINDOW_SHARDS", 1)
+    begun = replace(job(dataset, tmp_path, resume=True, stages=[MOTION | {"steps": 2}]), held_out=None)
+    with monkeypatch.context() as earlier:
+        earlier.setattr("faceloom.training.batches.datasets.Plan", functools.partial(Plan, fixed_windows=True))
+        earlier.setattr(Stage, "step", functools.partialmethod(stopped_step, Stage.step, 0, 0))
+        assert not train(begun)
+    assert train(begun)  # it refuses a plan with another digest
 
 
 def test_a_run_that_is_complete_is_left_as_it_is(pair: Path, dataset: Path, capfd: pytest.CaptureFixture[str]) -> None:
