@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._format.storage import part_tables
 from faceloom.shards.dataset import LEDGER_FOLDER
 
 BATCH_ROWS = 16_384
@@ -22,7 +23,7 @@ class Fragments:
 
     def __init__(self, dataset: Path) -> None:
         self.dataset = dataset
-        self.paths = sorted((dataset / LEDGER_FOLDER).glob("part-*.parquet"))
+        self.paths = part_tables(dataset / LEDGER_FOLDER)
         self._rows: dict[Path, int] = {}
 
     def batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:

@@ -3,11 +3,22 @@
 from collections import Counter
 from pathlib import Path
 
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN, other_voice
+import pyarrow.compute as pc
+
+from faceloom.curation._audio.roles import (
+    LISTENING_COLUMN,
+    MEASURE,
+    MOST_LISTENING_S,
+    MOST_OVERLAP_S,
+    OVERLAP_COLUMN,
+    other_voice,
+)
+from faceloom.curation._batches import PART, Fragments
 from faceloom.curation._measured import measured_rows
-from faceloom.curation.ledger import read_fragments
+from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards._format.measures import find_measure, read_values, with_values
+from faceloom.shards.dataset import DatasetRecord
 
 
 def shared_audio(dataset: Path, part: int) -> dict[str, str]:
@@ -22,10 +33,17 @@ def shared_audio(dataset: Path, part: int) -> dict[str, str]:
 def samples_with_other_voice(dataset: Path) -> str | None:
     """Their number and the reasons, in words; None if there are none. Raises like :func:`shared_audio`."""
     reasons: Counter[str] = Counter()
-    for part in range(DatasetRecord.load(dataset).manifest.blocks):
-        if found := shared_audio(dataset, part):
-            (ledger,) = read_fragments([ledger_path(dataset, part)], ["clip_id", "outcome"])
-            kept = (row["clip_id"] for row in ledger.to_pylist() if row["outcome"] == "kept")
-            reasons.update(found[clip_id] for clip_id in kept if clip_id in found)
+    columns, later = [LISTENING_COLUMN, OVERLAP_COLUMN], find_measure(dataset, MEASURE)
+    shortfall = None if later is None else later.shortfall(DatasetRecord.load(dataset))
+    suspect = (pc.field(LISTENING_COLUMN) > MOST_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MOST_OVERLAP_S)
+    for batch in Fragments(dataset).batches(["outcome", *columns, *(["clip_id"] if later else [])]):
+        if LISTENING_COLUMN not in batch.column_names:
+            if later is None or not set(columns) <= {column.name for column in later.columns}:
+                continue
+            if shortfall:
+                raise UserError(shortfall)
+            batch = with_values(batch, read_values(dataset, later, pc.unique(batch[PART]).to_pylist()))
+        rows = batch.filter(suspect & (pc.field("outcome") == "kept")).select(columns)
+        reasons.update(filter(None, map(other_voice, rows.to_pylist())))
     each = ", ".join(f"{samples:,} × {reason}" for reason, samples in reasons.most_common())
     return f"{counted(reasons.total(), 'sample', grouped=True)} with another voice ({each})" if reasons else None

@@ -104,11 +104,8 @@ def _encode_index(index: LayerIndex) -> bytes:
 def read_index(path: AnyPath) -> LayerIndex:
     """Read what :func:`write_index` wrote. Raises :class:`DamageError` that names the file if that is not possible."""
     path = location(path)
+    table = _read_rows(path)
     try:
-        with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
-            table = file.read()
-        if not table.schema.equals(INDEX_SCHEMA):
-            raise ValueError("its columns are not those of an index")
         metadata = {name.decode(): value.decode() for name, value in table.schema.metadata.items()}
         columns = table.to_pydict()
         entries = [
@@ -125,8 +122,24 @@ def read_index(path: AnyPath) -> LayerIndex:
             tar_sha256=metadata[_METADATA + "tar_sha256"],
             entries=tuple(entries),
         )
+    except Exception as error:
+        raise _unreadable(path, error) from error
+
+
+def _read_rows(path: AnyPath) -> pa.Table:
+    """The entries as a table, which is much faster if only a few are needed. Raises like :func:`read_index`."""
+    try:
+        with pq.ParquetFile(parquet_source(location(path)), page_checksum_verification=True) as file:
+            table = file.read(use_threads=False)
+        if not table.schema.equals(INDEX_SCHEMA):
+            raise ValueError("its columns are not those of an index")
     except Exception as error:  # pyarrow reports a damaged file with half a dozen unrelated exception types
-        raise DamageError(f"{path}: unreadable index ({type(error).__name__}: {_first_line(error)})") from error
+        raise _unreadable(path, error) from error
+    return table
+
+
+def _unreadable(path: AnyPath, error: Exception) -> DamageError:
+    return DamageError(f"{path}: unreadable index ({type(error).__name__}: {_first_line(error)})")
 
 
 def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerFile:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from faceloom.curation._analyse.lanes import NOT_ANALYSED
 from faceloom.curation._analyse.parts import Part
@@ -20,18 +21,19 @@ from faceloom.curation._time.spans import shares
 from faceloom.curation._time.words import reason
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import analysis_fps
-from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
+from faceloom.host._counting import counting
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables
-from faceloom.shards._format.receipts import kept_out
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards._format.receipts import KeptOut
 from faceloom.shards.schema import FRAMES
 from faceloom.weights.models import model_path
 
 _CLIP = [each.name for each in fields(Clip)]
+COLUMNS = [*_CLIP, "clip_id", "of_clip", "stretches"]
+"""What is needed of the ledger."""
 Span = tuple[float, float]
 Stretch = Mapping[str, Any]
 
@@ -44,28 +46,34 @@ class Question:
     rules: frozenset[str] | None = None
 
 
-def reselect(
-    dataset: Path, part: int, analysed: bool, questions: Sequence[Question]
-) -> list[tuple[Outlook, list[Foreseen]]]:
-    """The answer to each question for block ``part``. Clips without an analysis keep their samples, and count as open.
+@dataclass(frozen=True)
+class Block:
+    """Some ``clips`` of the manifest in ``part``, as rows with the :data:`COLUMNS`."""
 
-    Raises :class:`UserError` if the ledger cannot be read.
-    """
+    part: int
+    clips: pa.Table
+    analysed: bool
+
+
+def reselect(
+    dataset: Path, block: Block, questions: Sequence[Question], taken_down: KeptOut
+) -> list[tuple[Outlook, list[Foreseen]]]:
+    """The answer to each question for ``block``. Clips without an analysis keep their samples, and count as open."""
     answers: list[tuple[Outlook, list[Foreseen]]] = [(Outlook(), []) for _ in questions]
-    block = None
+    rows, analysis = block.clips.to_pylist(), None
+    rules = {each["rule"] for row in rows for each in row.get("stretches") or ()}
     try:
-        block = BlockAnalysis(dataset, part) if analysed else None
+        if block.analysed and any(each.rules is None or each.rules & rules for each in questions):
+            analysis = BlockAnalysis(dataset, block.part)
     except AnalysisError as error:
         for outlook, _ in answers:
             outlook.damage.append(str(error))
-    taken_down = kept_out(dataset)
-    (rows,) = read_fragments([ledger_path(dataset, part)], [*_CLIP, "clip_id", "of_clip", "stretches"])
-    for row in manifest_rows(rows).to_pylist():
+    for row in counting(rows, len(rows), "clip"):
         if not (before := row.get("stretches")):
             continue  # it has failed, and would again
         clip, tables = (
             Clip(**{name: row[name] for name in _CLIP if name in row}),
-            block.of_clip(row["clip_id"]) if block else {},
+            analysis.of_clip(row["clip_id"]) if analysis else {},
         )
         for question, (outlook, samples) in zip(questions, answers, strict=True):
             same = question.rules is not None and question.rules.isdisjoint(each["rule"] for each in before)

@@ -7,16 +7,19 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._reselect.block import Question, reselect
+from faceloom.curation._reselect.block import COLUMNS, Block, Question, reselect
 from faceloom.curation._reselect.outlook import Foreseen, Outlook
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.errors import UserError
 from faceloom.host import machine
+from faceloom.host._counting import counting
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._format.analysis import analysed_parts
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage.location import location
 
@@ -32,11 +35,13 @@ class Reselected:
     outlooks: list[Outlook]
     blocks: int
     of_blocks: int
+    every: int = 1
+    """One in so many of their clips was taken."""
 
     @property
     def scale(self) -> float:
         """What turns the figures into estimates for the whole dataset."""
-        return self.of_blocks / max(self.blocks, 1)
+        return self.every * self.of_blocks / max(self.blocks, 1)
 
 
 def can_reselect(dataset: Path, was: CurationConfig) -> bool:
@@ -49,52 +54,55 @@ def reselect_dataset(
     questions: Sequence[Question],
     most_s: float = math.inf,
     name: Callable[[Sequence[Foreseen]], object] = lambda _: None,
+    *,
+    thin: bool = False,
 ) -> Reselected:
     """Answer the ``questions`` from blocks with about ``most_s`` of footage, drawn at random if there is more.
 
+    With ``thin``, only some clips are taken from blocks that have several times as much.
     ``name`` gets the samples of each block under the first question. Raises :class:`UserError` if the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
     drawn, seconds = _drawn(dataset, parts, most_s)
     outlooks = [Outlook() for _ in questions]
-    workers = min(machine.cores(), len(drawn), int(seconds // _WORTH_A_PROCESS_S))
-    for answers in _answers(dataset, drawn, questions, workers):
+    every, analysed = max(1, int(seconds // most_s)) if thin else 1, set(analysed_parts(dataset))
+    blocks = [Block(part, drawn[part][::every], part in analysed) for part in sorted(drawn)]
+    workers = min(machine.cores(), len(drawn), int(seconds / every // _WORTH_A_PROCESS_S))
+    for answers in counting(_answers(dataset, blocks, questions, workers), len(blocks), "block"):
         name(answers[0][1])
         for total, (outlook, _) in zip(outlooks, answers, strict=True):
             total.add(outlook)
-    return Reselected(outlooks, len(drawn), len(parts))
+    return Reselected(outlooks, len(drawn), len(parts), every)
 
 
-def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[list[int], float]:
-    """Some of ``parts``, the same every time, and their seconds of footage."""
-    drawn, seconds = [], 0.0
+def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
+    """The clips of some of ``parts``, the same every time, and their seconds of footage."""
+    drawn, seconds = {}, 0.0
     for part in np.random.default_rng(0).permutation(parts).tolist():
         if seconds >= most_s:
             break
-        (rows,) = read_fragments([ledger_path(dataset, part)], ["of_clip", "duration_s"])
-        seconds += pc.sum(manifest_rows(rows)["duration_s"]).as_py() or 0.0
-        drawn.append(part)
-    return sorted(drawn), seconds
+        (rows,) = read_fragments([ledger_path(dataset, part)], [*COLUMNS, "duration_s"])
+        drawn[part] = manifest_rows(rows)
+        seconds += pc.sum(drawn[part]["duration_s"]).as_py() or 0.0
+    return drawn, seconds
 
 
-def _answers(dataset: Path, parts: Sequence[int], questions: Sequence[Question], workers: int) -> Iterator[Answers]:
-    analysed = set(analysed_parts(dataset))
-    blocks = [(part, part in analysed) for part in parts]
+def _answers(dataset: Path, blocks: Sequence[Block], questions: Sequence[Question], workers: int) -> Iterator[Answers]:
+    taken_down = kept_out(dataset)
     if workers < 2:
-        yield from (reselect(dataset, *block, questions) for block in blocks)
+        yield from (reselect(dataset, block, questions, taken_down) for block in blocks)
         return
-    for part, answers in zip(
-        parts, apart(partial(_apart, str(dataset), questions), blocks, workers, math.inf), strict=True
-    ):
+    work = partial(_apart, str(dataset), questions, taken_down)
+    for block, answers in zip(blocks, apart(work, blocks, workers, math.inf), strict=True):
         if not isinstance(answers, list):
             raise UserError(
-                answers or f"a process died at {ledger_path(dataset, part)}; free some memory, and try again"
+                answers or f"a process died at {ledger_path(dataset, block.part)}; free some memory, and try again"
             )
         yield answers
 
 
-def _apart(dataset: str, questions: Sequence[Question], block: tuple[int, bool]) -> Answers | str:
+def _apart(dataset: str, questions: Sequence[Question], taken_down: KeptOut, block: Block) -> Answers | str:
     try:
-        return reselect(location(dataset), *block, questions)
+        return reselect(location(dataset), block, questions, taken_down)
     except UserError as error:
         return str(error)

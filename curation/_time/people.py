@@ -1,10 +1,8 @@
 """Says who is seen in each stretch, from ``people.parquet``."""
 
-from collections import defaultdict
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -23,24 +21,30 @@ def with_persons(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Tab
     if not has_people(dataset):
         return stretches
     lanes = lanes_with(dataset, "source_key", pc.unique(stretches["source_key"]), [*_PLACE, "track", *COLUMNS])
-    spans = defaultdict(list)
-    for at, lane in enumerate(lanes.select(_PLACE).to_pylist()):
-        spans[_key(lane)].append((lane["t0_s"], lane["t1_s"], at))
-
-    def lane_of(stretch: Mapping[str, Any]) -> int | None:
-        middle_s = (stretch["t0_s"] + stretch["t1_s"]) / 2
-        near = spans.get(_key(stretch), ()) if stretch["face"] else ()
-        return next((at for t0_s, t1_s, at in near if t0_s <= middle_s <= t1_s), None)
-
     # A repack drops the faces of the stretches, but its samples still have their tracks.
     track = track_of(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
     by_track = pc.index_in(track, lanes["track"].combine_chunks(), skip_nulls=True)
-    found = pc.coalesce(by_track, pa.array(map(lane_of, stretches.select(_PLACE).to_pylist()), pa.int32()))
+    found = pc.coalesce(by_track, _find_lanes(stretches, lanes))
     for name in COLUMNS:
         stretches = stretches.append_column(name, lanes[name].take(found))
     return stretches
 
 
-def _key(row: Mapping[str, Any]) -> tuple[object, ...]:
+def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
+    """For each stretch, the position of the first lane that has its key and its middle; else null."""
+    pairs = _keys(stretches, "stretch").join(_keys(lanes, "lane"), "key", join_type="inner", use_threads=False)
+    stretch, lane = pairs["stretch"].to_numpy(), pairs["lane"].to_numpy()
+    middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch] / 2
+    inside = (lanes["t0_s"].to_numpy()[lane] <= middle_s) & (middle_s <= lanes["t1_s"].to_numpy()[lane])
+    first = np.full(len(stretches), len(lanes), np.int32)
+    np.minimum.at(first, stretch[inside], lane[inside])
+    return pa.array(first, mask=first == len(lanes))
+
+
+def _keys(rows: pa.Table, position: str) -> pa.Table:
     """Not the clip, whose own row a takedown may replace. The ledger has faces as float32, with three decimals."""
-    return row["dataset"], row["source_key"], row["lane"], *(round(1000 * side) for side in row["face"] or ())
+    faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
+    sides = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())
+    face = pc.binary_join(pa.ListArray.from_arrays(faces.offsets, sides), " ")
+    key = pc.binary_join_element_wise(rows["dataset"], rows["source_key"], rows["lane"].cast(pa.string()), face, "\0")
+    return pa.table({"key": key, position: np.arange(len(rows), dtype=np.int32)}).filter(faces.is_valid())

@@ -3,9 +3,12 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
 
 from faceloom.building._changes import changed, recipe_of, second_cut, settings_of
 from faceloom.building._recipe import Recipe
+from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
 from faceloom.curation._reselect.block import Question
@@ -77,12 +80,12 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
     promising = sorted((each for each in possible if lost_s(each) > least_s), key=lost_s, reverse=True)
     if result.seconds_in - result.seconds_out <= least_s or not (tried := [*auto, *promising][:_TRIED]):
         return
-    found = reselect_dataset(request.dataset, [each.question for each in tried], _MOST_S)
-    if not found.outlooks[0].seconds:
+    found = _try(request.dataset, [each.question for each in tried], steps)
+    if not found["seconds"]:
         return
-    scale = result.seconds_in / found.outlooks[0].seconds if found.blocks < found.of_blocks else 1.0
+    scale = 1.0 if found["whole"] else result.seconds_in / found["seconds"]
     gains = [
-        (scale * each.gain_s, scale * each.open_s, change) for each, change in zip(found.outlooks, tried, strict=True)
+        (scale * gain_s, scale * open_s, each) for (gain_s, open_s), each in zip(found["gains"], tried, strict=True)
     ]
     gains = [each for each in gains if each[0] > least_s or (each[1] > least_s and each[0] >= 0)]
     # Auto comes first, since it lowers no standard. Of what was never analysed, a part at best will pass.
@@ -98,6 +101,23 @@ def _best(request: Request, config: CurationConfig, result: BuildResult, steps: 
         unsure = f"up to {amount(open_s, result.seconds_in)} that was not analysed" if open_s > least_s else None
         yield f"try:  {change.words} gives {', and '.join(filter(None, [sure, unsure]))}:"
         yield f"      {second_cut(request.footage, request.out, change.recipe, more)}"
+
+
+def _try(dataset: Path, questions: list[Question], steps: int) -> dict[str, Any]:
+    """The sure and the open ``gains`` of each question in ``seconds`` of footage, which may be the ``whole``."""
+
+    def select() -> dict[str, Any]:
+        found = reselect_dataset(dataset, questions, _MOST_S, thin=True)
+        return {
+            "seconds": found.outlooks[0].seconds,
+            "whole": found.scale == 1,
+            "gains": [[each.gain_s, each.open_s] for each in found.outlooks],
+            "damaged": bool(found.outlooks[0].damage),
+        }
+
+    # No selection reads these settings, and they differ with the hardware.
+    asked = [each.config.model_dump(mode="json", exclude={"run", "storage", "flow", "face"}) for each in questions]
+    return remember(dataset, f"advice_{steps}", select, asked, lasts=lambda found: not found["damaged"])
 
 
 def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Change]:

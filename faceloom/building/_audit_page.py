@@ -1,15 +1,17 @@
 """Keeps the audit page of a build up to date, and lets it see the export beside the dataset."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
+import pyarrow as pa
 from rich.console import Console
 
 import faceloom
 from faceloom.building._request import Request
+from faceloom.building._result import keep_account
 from faceloom.building._takedown import Beside
 from faceloom.curation.audit.page._shown import Export
 from faceloom.curation.audit.page.page import render, write_page
@@ -18,16 +20,22 @@ from faceloom.curation.exports.outcomes import exported_clips, fragment_path
 from faceloom.curation.exports.plan import read_record
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._format.catalogue import Catalogue, Extract
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.storage import read_bytes
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards._format.measures import MEASURES_FOLDER, catalogue_measures, read_measures
+from faceloom.shards._format.storage import map_parts, read_bytes
+from faceloom.shards._format.versions import file_versions
+from faceloom.shards.dataset import DatasetRecord, part_name
+
+_IDS = pa.schema([("clip_id", pa.string())])
 
 
 def export_beside(dataset: Path) -> Export | None:
     """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
     folder = Beside.of(dataset).export
-    return None if folder is None else Export(partial(_prompts, folder), partial(video_of, folder))
+    return None if folder is None else _ExportFiles(dataset, folder).for_page()
 
 
 @contextmanager
@@ -49,26 +57,61 @@ def update_page(dataset: Path, page: Path) -> None:
     """Write the ``page`` of ``dataset``, unless it was made from the same files. Raises :class:`UserError`."""
     with writing(dataset, "build", "build"):
         # Before the page reads them: a decision that is made meanwhile must leave it outdated.
-        stamp = _stamp(dataset)
-        if not page.is_file() or stamp.encode() not in read_bytes(page):
-            write_page(dataset, page, export=export_beside(dataset), stamp=stamp)
+        folder, ledger = Beside.of(dataset).export, DatasetRecord.load(dataset).ledger
+        export = None if folder is None else _ExportFiles(dataset, folder)
+        stamp = _stamp(dataset, export)
+        catalogue_measures(dataset, map_tasks)
+        if export is not None:
+            export.update_catalogue()
+        if page.is_file() and stamp.encode() in read_bytes(page):
+            return
+        written = write_page(dataset, page, export=export.for_page() if export else None, stamp=stamp)
+    if written._account is not None:
+        keep_account(dataset, ledger, written._account)
 
 
-def _prompts(export: Path, part: int) -> dict[str, str]:
-    # A part may not be exported yet. The export's own command reports one that is damaged.
-    with suppress(UserError):
-        return dict(exported_clips(export, [part]))
-    return {}
+class _ExportFiles:
+    """The export of ``dataset`` in ``folder``. ``versions`` has its fragments by name."""
+
+    def __init__(self, dataset: Path, folder: Path) -> None:
+        self.folder, self._catalogue = folder, Catalogue(dataset)
+        self.versions = versions = file_versions(fragment_path(folder, 0).parent)
+        self._extract = Extract(
+            "exported",
+            1,
+            partial(_read_ids, folder.absolute()),
+            lambda _, record: [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))],
+        )
+
+    def update_catalogue(self) -> None:
+        self._catalogue.update([self._extract], map_tasks)
+
+    def for_page(self) -> Export:
+        return Export(cache(self._read_prompts), cache(partial(video_of, self.folder)), self._read_clips)
+
+    def _read_prompts(self, part: int) -> dict[str, str]:
+        # A part may not be exported yet. The export's own command reports one that is damaged.
+        with suppress(UserError):
+            return dict(exported_clips(self.folder, [part]))
+        return {}
+
+    def _read_clips(self, parts: Sequence[int]) -> pa.ChunkedArray:
+        read_each = partial(map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _IDS))
+        tables = self._catalogue.read_blocks(self._extract, parts, otherwise=read_each)
+        return pa.concat_tables([_IDS.empty_table(), *tables])["clip_id"]
 
 
-def _stamp(dataset: Path) -> str:
-    """A hash of what the page is made from. The dataset's record stands for its ledger and its shards."""
-    paths = [dataset / kind.name for kind in KINDS if kind.affects]
-    if (export := Beside.of(dataset).export) is not None:
-        paths.append(fragment_path(export, 0).parent)
-    paths += [path for folder in paths if folder.is_dir() for path in folder.rglob("*")]
+def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table:
+    return pa.table([[clip for clip, _ in exported_clips(export, [part] if version else [])]], _IDS)
+
+
+def _stamp(dataset: Path, export: _ExportFiles | None) -> str:
+    """A hash of what the page is made from. Records stand for the files whose checksums they have."""
+    names = [kind.name for kind in KINDS if kind.affects and kind.name != MEASURES_FOLDER]
+    files = file_versions(dataset)
     return fingerprint(
-        page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest()],
-        export=export and read_record(export).model_dump(mode="json"),
-        files={str(path): hashlib.sha256(read_bytes(path)).hexdigest() for path in paths if path.is_file()},
+        page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
+        export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],
+        measures=[each.checksum for each in read_measures(dataset)],
+        files={name: files.get(name) or file_versions(dataset / name) for name in names},
     )

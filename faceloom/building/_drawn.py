@@ -5,10 +5,12 @@ from pathlib import Path
 
 import numpy as np
 
+from faceloom.building._remembering import remember
 from faceloom.curation._features.face_tokens import _without_report
 from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.words import Words
+from faceloom.host._counting import counting
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import message_of
 from faceloom.shards.dataset import DatasetRecord
@@ -31,21 +33,29 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
         return
     try:
         record = DatasetRecord.load_complete(dataset)
-        if not (samples := _spread(dataset, record)):
-            return
-        words = _loaded(Words(model=model))
-        # A face is drawn throughout its shot, so borrowed tokens will do.
-        scores = {each.clip_id: words(StoredWindow(dataset, each, borrows=True))["drawn"] for each in samples}
-        drawn = [clip_id for clip_id, score in scores.items() if score > _DRAWN]
+        judged = remember(dataset, "drawn", lambda: _judge(dataset, record, model), record.checksum)
+        drawn = [clip_id for clip_id, is_drawn in judged.items() if is_drawn]
     except Exception as error:  # the build is finished, and must say so
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
         return
     if drawn:
-        tried = "" if len(samples) == sum(shard.samples for shard in record.shards) else " that were looked at"
+        tried = "" if len(judged) == sum(shard.samples for shard in record.shards) else " that were looked at"
         yield (
-            f"note: in {len(drawn)} of {counted(len(samples), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
+            f"note: in {len(drawn)} of {counted(len(judged), 'sample')}{tried}, such as {drawn[0]}, the face looks drawn "
             f"or rendered; to leave these out, build with --measure words --set measures.words.max_drawn={_DRAWN}"
         )
+
+
+def _judge(dataset: Path, record: DatasetRecord, model: str) -> dict[str, bool]:
+    """Whether each of some samples looks drawn, by clip id."""
+    if not (samples := _spread(dataset, record)):
+        return {}
+    words = _loaded(Words(model=model))
+    # A face is drawn throughout its shot, so borrowed tokens will do.
+    return {
+        each.clip_id: words(StoredWindow(dataset, each, borrows=True))["drawn"] > _DRAWN
+        for each in counting(samples, len(samples), "sample")
+    }
 
 
 def _loaded(words: Words) -> Words:

@@ -1,20 +1,24 @@
 """What went into a build, and what came out."""
 
 from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.building._remembering import remember
 from faceloom.building._request import Request
-from faceloom.curation._time.account import account_of
+from faceloom.curation._batches import Fragments
+from faceloom.curation._time.account import Account, Cost, account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.words import clock, reason
 from faceloom.curation.config import recorded_config
-from faceloom.curation.ledger import manifest_rows, read_fragments, read_ledger
+from faceloom.curation.ledger import manifest_rows, read_ledger
 from faceloom.curation.notes import why_not_kept
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 _COLUMNS = ["of_clip", "source_key", "path", "outcome", "error", "message"]
 
@@ -71,18 +75,33 @@ class BuildResult:
         return read_ledger(self.dataset)
 
 
+def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:
+    """Spare :func:`result_of` the ``account`` of the blocks with the checksums ``ledger``."""
+    remember(root, "time", lambda: asdict(account), ledger)
+
+
+def _count_outcomes(root: Path) -> dict[str, Any]:
+    """The ``clips`` by outcome, and the first of the ``failures`` with each error, in words."""
+    clips, failures = Counter[str](), dict[str, str]()
+    for batch in Fragments(root).batches(_COLUMNS):
+        counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
+        clips.update({each["values"]: each["counts"] for each in counts})
+        failed = batch.filter(pc.equal(batch["outcome"], "failed"))
+        for row in failed.take(pc.index_in(pc.unique(failed["error"]), failed["error"])).to_pylist():
+            failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row)}")
+    return {"clips": clips, "failures": failures}
+
+
 def result_of(request: Request, exported: int | None) -> BuildResult:
-    """Count the complete dataset of ``request``, one ledger fragment at a time."""
+    """Count the complete dataset of ``request``."""
     root = request.dataset
     record = DatasetRecord.load_complete(root)
     config = recorded_config(record.config)
-    outcomes: Counter[str] = Counter()
-    failures: dict[str, str] = {}
-    for fragment in read_fragments([ledger_path(root, part) for part in range(record.manifest.blocks)], _COLUMNS):
-        outcomes.update(manifest_rows(fragment)["outcome"].to_pylist())
-        for row in fragment.filter(pc.equal(fragment["outcome"], "failed")).to_pylist():
-            failures.setdefault(row["error"], f"{row['source_key']}: {why_not_kept(row, config)}")
-    account = account_of(stretch_batches(root))
+    counts = remember(root, "outcomes", lambda: _count_outcomes(root))
+    outcomes, failures = Counter[str](counts["clips"]), counts["failures"]
+    time = remember(root, "time", lambda: asdict(account_of(stretch_batches(root))), record.ledger)
+    time["costs"] = tuple(Cost(**cost) for cost in time["costs"])
+    account = Account(**time)
     reasons = []
     for cost in account.costs:
         if cost.outcome != "kept":

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from faceloom.building._audio_notes import audio_lines
 from faceloom.building._contents import record_contents
@@ -11,14 +12,17 @@ from faceloom.building._decisions.steps import count_drops
 from faceloom.building._display import next_command, review_lines, yield_lines
 from faceloom.building._exporting import Exported
 from faceloom.building._people import People
+from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._setup import Setup
 from faceloom.building._ungraded import ungraded_lines
+from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.measures import find_measure
 
 
 @dataclass(frozen=True)
@@ -48,16 +52,22 @@ class SampleNotes:
 
 
 def inspect_samples(setup: Setup) -> SampleNotes:
-    """Read the ledger and the captions for what the user should know. Writes nothing."""
+    """Read the ledger and the captions for what the user should know."""
     from faceloom.building._drawn import drawn_lines
 
     dataset = setup.request.dataset
     voices = []
-    if setup.request.target is None and (marked := samples_with_other_voice(dataset)):
+    if setup.request.target is None and (marked := _count_other_voices(dataset)):
         voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
-    picture = [*ungraded_lines(dataset), *drawn_lines(dataset, setup.config)]
+    ungraded, audio = remember(dataset, "notes", lambda: [[*ungraded_lines(dataset)], [*audio_lines(dataset)]])
+    picture = [*ungraded, *drawn_lines(dataset, setup.config)]
     not_reused = setup.earlier.notes_on_left() if setup.earlier else []
-    return SampleNotes(voices, picture, list(audio_lines(dataset)), list(setup.prompts.lines()), not_reused)
+    return SampleNotes(voices, picture, audio, list(setup.prompts.lines()), not_reused)
+
+
+def _count_other_voices(dataset: Path) -> str | None:
+    later = find_measure(dataset, MEASURE)
+    return remember(dataset, "voices", lambda: samples_with_other_voice(dataset), later and later.checksum)
 
 
 @dataclass(frozen=True)

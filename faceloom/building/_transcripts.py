@@ -16,7 +16,9 @@ from faceloom.curation.adding._columns.plan import measuring_config, plan_measur
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports.targets import target_of
 from faceloom.errors import UserError
-from faceloom.shards._format.measures import MeasureRecord, find_measure
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.leases import writing
+from faceloom.shards._format.measures import MeasureRecord, catalogue_measures, find_measure
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -66,6 +68,8 @@ class LateTranscripts:
                 from faceloom.curation.adding._columns.api import carry_out  # imports DuckDB
 
                 carry_out(plans, console, address)
+                with writing(self.dataset, "build", "build"):
+                    catalogue_measures(self.dataset, map_tasks)
         except UserError as error:  # `build` has no option --replace
             again = f"run: faceloom measure {self.dataset} --measure {TRANSCRIPT} --replace"
             told = str(error).replace("add --replace", again)

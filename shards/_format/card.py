@@ -10,23 +10,28 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from heapq import nsmallest
+from itertools import islice
 from logging import getLogger
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 import yaml
 
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.host._plural import counted as in_words
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
+from faceloom.shards._format.ledger_reading import LEDGER, read_files
 from faceloom.shards._format.left_out import count_reasons, read_left_out
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.prompts import PROMPTS_NAME
-from faceloom.shards._format.storage import make_folder, parquet_sources, read_bytes, write_atomic
+from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
@@ -125,11 +130,9 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     downloads, tracks = Counter[tuple[str, str]](), []
 
     def read_ledger() -> Iterator[pa.Table]:
-        for _, source in parquet_sources([ledger_path(root, part) for part in range(record.manifest.blocks)]):
-            with pq.ParquetFile(source) as file:
-                table = file.read(columns=[*_COLUMNS, "labels"])
+        for table in _read_volumes(root, record):
             kept = table.filter(pc.equal(table["outcome"], "kept"))
-            downloads.update(_downloads(kept))
+            downloads.update(_count_downloads(kept))
             if len(people):
                 tracks.append(track_of(kept))
             yield table.select([name for name in _COLUMNS if name in table.column_names])
@@ -160,7 +163,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     if downloads:
         shown = "" if len(downloads) <= _MOST_SOURCES else f" These are {_MOST_SOURCES} of {len(downloads):,}."
         yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{shown}\n"
-        most = sorted(downloads.items(), key=lambda download: (-download[1], download[0]))[:_MOST_SOURCES]
+        most = nsmallest(_MOST_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
     yield from _people(tracks, people)
     yield "## Rules\n"
@@ -170,6 +173,19 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
             ("rule", "threshold", "clips rejected"), [(*rule, clips) for rule, clips in rules.most_common()]
         )
     yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
+
+
+def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
+    """The ledger of ``record``, which need not be the saved one, many blocks at a time."""
+    columns, parts = [*_COLUMNS, "labels"], range(record.manifest.blocks)
+
+    def read_each(some: Sequence[int]) -> Iterator[pa.Table]:
+        paths = [ledger_path(root, part) for part in some]
+        return read_files(paths, columns, f"find all damage with: faceloom verify {root}")
+
+    blocks = counting(Catalogue(root, record).read_blocks(LEDGER, parts, columns, read_each), len(parts), "block")
+    while tables := list(islice(blocks, VOLUME_BLOCKS)):
+        yield pa.concat_tables(tables, promote_options="permissive").combine_chunks()
 
 
 def _counts(
@@ -186,7 +202,8 @@ def _counts(
         table = table.drop_columns([name for name in ("clip_id", "track") if name in table.column_names])
         if "of_clip" in table.column_names:
             table = table.append_column("further", table["of_clip"].is_valid()).drop_columns("of_clip")
-        for row in table.group_by(table.column_names, use_threads=False).aggregate([([], "count_all")]).to_pylist():
+        groups = table.append_column("row", [np.arange(len(table))]).group_by(table.column_names, use_threads=False)
+        for row in groups.aggregate([([], "count_all"), ("row", "min")]).sort_by("row_min").to_pylist():
             counts, rows = sources[_text(row.get("dataset")), _text(row.get("licence"))], row["count_all"]
             counts["samples"] += rows * (row["outcome"] == "kept")
             if row["saved"]:
@@ -199,12 +216,16 @@ def _counts(
     return sources, rules
 
 
-def _downloads(kept: pa.Table) -> Iterator[tuple[str, str]]:
-    """The address and licence of each sample that was downloaded."""
-    if "labels" in kept.column_names:
-        for row in kept.filter(pc.match_substring(kept["labels"], f'"{ADDRESS_LABEL}":')).to_pylist():
+def _count_downloads(kept: pa.Table) -> Counter[tuple[str, str]]:
+    """The samples that were downloaded, by address and licence."""
+    samples = Counter[tuple[str, str]]()
+    if "labels" in kept.column_names and len(
+        found := kept.filter(pc.match_substring(kept["labels"], f'"{ADDRESS_LABEL}":'))
+    ):
+        for row in found.group_by(["labels", "licence"], use_threads=False).aggregate([([], "count_all")]).to_pylist():
             with suppress(ValueError, TypeError, KeyError):  # the labels of an edited manifest may be any text
-                yield str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]
+                samples[str(json.loads(row["labels"])[ADDRESS_LABEL]), row["licence"]] += row["count_all"]
+    return samples
 
 
 def _people(tracks: Sequence[pa.Array], people: pa.Table) -> Iterator[str]:

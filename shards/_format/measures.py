@@ -8,6 +8,7 @@ import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -19,12 +20,14 @@ from pydantic import StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
+from faceloom.shards._format.catalogue import Catalogue, Extract, Run, may_have_catalogue
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards._format.storage import (
     file_names,
     make_folder,
+    map_parts,
     parquet_source,
     parquet_sources,
     read_bytes,
@@ -98,9 +101,17 @@ class MeasureRecord(SealedRecord):
         make_folder((root / MEASURES_FOLDER / self.name).absolute())
         self.write(root / MEASURES_FOLDER / self.name / RECORD_NAME)
 
-    def seal(self, root: Path, base: DatasetRecord) -> "MeasureRecord":
-        """Save and return the complete record, when the files of all parts of ``base`` are written."""
-        parts = tuple(_sha256(read_bytes(self.path(root, part))) for part in range(base.manifest.blocks))
+    def seal(self, root: Path, base: DatasetRecord, known: Mapping[int, str] | None = None) -> "MeasureRecord":
+        """Save and return the complete record, when the files of all parts of ``base`` are written.
+
+        Parts whose sha256 is ``known`` are not read.
+        """
+        hashes, blocks = dict(known or {}), range(base.manifest.blocks)
+        new = [part for part in blocks if part not in hashes]
+        hashes.update(
+            zip(new, map_parts(root, lambda part: _sha256(read_bytes(self.path(root, part))), new), strict=True)
+        )
+        parts = tuple(hashes[part] for part in blocks)
         sealed = self.model_copy(update={"complete": True, "parts": parts, "base": base.checksum})
         sealed.save(root)
         return sealed
@@ -155,8 +166,31 @@ def read_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None =
     Raises :class:`UserError` if a file is not as it was written.
     """
     listed = range(len(record.parts))
-    tables = (read_part(root, record, part) for part in (listed if parts is None else parts) if part in listed)
+    wanted = [part for part in (listed if parts is None else parts) if part in listed]
+    read_each = partial(map_parts, root, partial(read_part, root, record))
+    if len(wanted) > 1 and may_have_catalogue(root):
+        catalogue, extract = _open_catalogue(root, record)
+        tables = list(catalogue.read_blocks(extract, wanted, otherwise=read_each))
+    else:
+        tables = read_each(wanted)
     return pa.concat_tables([record.arrow_schema.empty_table(), *tables])
+
+
+def catalogue_measures(root: Path, run: Run) -> None:
+    """Bring the values of the complete measures into the catalogue, if the dataset has one. The caller holds the lease."""
+    for record in read_measures(root) if may_have_catalogue(root) else ():
+        catalogue, extract = _open_catalogue(root, record)
+        catalogue.update([extract], run)
+
+
+def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Extract]:
+    """Without the blocks that were added after the measuring."""
+    base = DatasetRecord.load(root)
+    measured = base.model_copy(update={"ledger": base.ledger[: len(record.parts)]})
+    extract = Extract(
+        f"measure_{record.name}", 1, lambda folder, part, _: read_part(folder, record, part), lambda *_: record.parts
+    )
+    return Catalogue(root, measured), extract
 
 
 def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:

@@ -51,7 +51,7 @@ def test_the_printed_command_gives_the_settings_of_the_build(overrides):
     ],
 )
 def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monkeypatch, target, frames, tried):
-    def reselected(_, questions, most_s):
+    def reselected(_, questions, most_s, thin):
         return Reselected([Outlook(100, seconds_after=30 if each.rules else 20) for each in questions], 1, 1)
 
     request = Request(Path("talks"), Path("old"), target, frames=frames)

@@ -16,9 +16,19 @@ from faceloom.curation.measure._loading.own import Own
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.shards._format.measures import MEASURES_FOLDER, Bound, Column, MeasureRecord, find_measure, read_part
+from faceloom.host._counting import counting
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS
+from faceloom.shards._format.measures import (
+    MEASURES_FOLDER,
+    Bound,
+    Column,
+    MeasureRecord,
+    find_measure,
+    read_part,
+    read_values,
+)
 from faceloom.shards._format.receipts import COLUMNS, kept_out, refuse_put_back
-from faceloom.shards._format.storage import file_names
+from faceloom.shards._format.storage import file_names, map_parts
 from faceloom.shards.dataset import DatasetRecord
 
 _SETTINGS = ("measures", "run.face", "run.measure.gpus", "run.wait_s", "storage")
@@ -119,9 +129,18 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
             done = set()
         elif change:
             raise UserError(f"{dataset} has {change}; to measure all samples again, add --replace")
-        for part in done:
-            read_part(dataset, before, part)
+        _check_parts(dataset, before, sorted(done))
     return MeasurePlan(dataset, base, config, own, replace, record, tuple(part for part in parts if part not in done))
+
+
+def _check_parts(dataset: Path, record: MeasureRecord, parts: Sequence[int]) -> None:
+    """Raise :class:`UserError` unless the values of ``parts`` can be read."""
+    starts = range(0, len(parts), VOLUME_BLOCKS)
+    for start in counting(starts, len(starts), "volume"):
+        some = parts[start : start + VOLUME_BLOCKS]
+        read_values(dataset, record, some)
+        unlisted = [part for part in some if part >= len(record.parts)]
+        map_parts(dataset, lambda part: read_part(dataset, record, part), unlisted)
 
 
 def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:

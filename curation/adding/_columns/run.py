@@ -22,7 +22,7 @@ from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
-from faceloom.shards._format.measures import MeasureRecord, begin, measure_lease, write_part
+from faceloom.shards._format.measures import MeasureRecord, begin, find_measure, measure_lease, write_part
 from faceloom.shards.index import DamageError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
@@ -93,6 +93,8 @@ class MeasureRunner(Runner[StoredSample, _Values]):
             now = plan_measure(root, plan.config, plan.own, replace=plan.replace)
             if (now.record, now.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
+            before, left = find_measure(root, plan.record.name), set(plan.left)
+            known = {part: sha256 for part, sha256 in enumerate(before.parts if before else ()) if part not in left}
             if plan.left:
                 try:
                     begin(root, plan.record, keep=len(plan.left) < plan.base.manifest.blocks)
@@ -100,7 +102,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
                     raise unwritable(root, error) from None
                 self._engine().run()
             self._watch.check()
-            return plan.record.seal(root, plan.base)
+            return plan.record.seal(root, plan.base, known)
 
     def identity(self, sample: StoredSample) -> str:
         """The sample's clip id."""

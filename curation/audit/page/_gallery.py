@@ -12,10 +12,11 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from faceloom.curation._batches import PART, ROW, rows_in
+from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._stills import small_jpeg
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.index import DamageError
 
 PICTURES = 10
 _CANDIDATES = 200
@@ -57,14 +58,12 @@ class Gallery:
         return [self._rows[number] for number in sorted(sorted(repeats, key=repeats.__getitem__)[:PICTURES])]
 
 
-def kept_picture(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
+def kept_picture(fields: SampleFields, row: Mapping[str, Any]) -> dict[str, Any]:
     """The reference frame of the sample of ``row``, as JSON. If it cannot be read, ``note`` says why."""
     made = {"source": row["source_key"], "sample": row["clip_id"], "picture": None, "note": ""}
-    index, tar = index_path(dataset, row[PART]), tar_path(dataset, row[PART])
+    index, tar = index_path(fields.dataset, row[PART]), tar_path(fields.dataset, row[PART])
     try:
-        if not index.is_file():
-            return made | {"note": f"{index} does not exist"}
-        stored = read_field(tar, read_index(index).entry(row["clip_id"], "reference.jpg"))
+        stored = fields.read(row[PART], row["clip_id"], "reference.jpg")
         frame = cv2.imdecode(np.frombuffer(stored, np.uint8), cv2.IMREAD_COLOR) if stored else None
     except KeyError:
         return made | {"note": f"{index} lists no reference frame of this sample"}

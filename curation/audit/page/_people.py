@@ -11,11 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._batches import PART
+from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.shards._format.people_of_samples import has_people, people_batches
+from faceloom.shards._format.storage import map_parts
 from faceloom.shards._selecting.scratch_sql import Scratch
 from faceloom.shards._selecting.traits import Samples
-from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.index import DamageError
 
 MOST_PEOPLE = 300
 _SOURCES = 3
@@ -62,11 +63,11 @@ class PeopleSurvey:
         height_px, yaw_deg = (np.nan_to_num(samples.rows[n].to_numpy()) for n in ("face_height_px", "yaw_p95_deg"))
         # The best picture is the most frontal one among those that are large enough.
         worth = np.minimum(height_px, _PICTURE_PX) * np.cos(np.radians(yaw_deg))
-        part = batch[PART].take(pc.index_in(ids, batch["clip_id"].combine_chunks()))
+        part = batch[PART].filter(pc.equal(batch["outcome"], "kept"))
         columns = {"track": samples.track, "clip_id": ids, "part": part, "seconds": samples.seconds, "worth": worth}
         self._scratch.append("pictured", pa.table(columns))
 
-    def finish(self) -> dict[str, Any] | None:
+    def finish(self, stored: SampleFields) -> dict[str, Any] | None:
         """The gallery as JSON, after at least one batch; None if the dataset does not know its people."""
         if not self._known:
             return None
@@ -79,9 +80,10 @@ class PeopleSurvey:
         for query in _ABOUT:
             for row in (row for table in scratch.select(query) for row in table.to_pylist()):
                 shown.setdefault(row["person"], {}).update(row)
+        faces = _read_faces(stored, [each["best"] for each in shown.values() if "best" in each])
         for person in shown.values():
             best = person.pop("best", None)
-            person["picture"] = best and _aligned_face(self._dataset, best["clip_id"], best["part"])
+            person["picture"] = best and faces[best["clip_id"]]
             person |= {name: round(person[name], 3) for name in ("kept_s", "seen_s")}
         return {**counts.to_pylist()[0], "shown": list(shown.values())}
 
@@ -102,12 +104,21 @@ def add_glimpses(people: Mapping[str, Any], framed: Iterable[tuple[Mapping[str, 
         wanted[person]["picture"] = _small(cv2.getRectSubPix(frame, (side, side), ((low + high) / 2).tolist()))
 
 
-def _aligned_face(dataset: Path, sample: str, part: int) -> str | None:
+def _read_faces(stored: SampleFields, samples: Iterable[Mapping[str, Any]]) -> dict[str, str | None]:
+    """The picture of each of the ``samples``, which have ``part`` and ``clip_id``, by that id."""
+    ids: dict[int, list[str]] = {}
+    for sample in samples:
+        ids.setdefault(sample["part"], []).append(sample["clip_id"])
+    parts = map_parts(
+        stored.dataset, lambda part: [(each, _aligned_face(stored, each, part)) for each in ids[part]], ids
+    )
+    return dict(face for faces in parts for face in faces)
+
+
+def _aligned_face(stored: SampleFields, sample: str, part: int) -> str | None:
     """None if it cannot be read; the opening of the page says why."""
     try:
-        face = _decoded(
-            read_field(tar_path(dataset, part), read_index(index_path(dataset, part)).entry(sample, "face.jpg"))
-        )
+        face = _decoded(stored.read(part, sample, "face.jpg"))
     except (KeyError, DamageError, OSError, cv2.error):
         return None
     return None if face is None else _small(face)

@@ -1,6 +1,6 @@
 """Which kept samples a page may picture: none that was dropped, and only exported ones if there are any."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,6 +20,8 @@ class Export:
 
     prompts: Callable[[int], Mapping[str, str]]
     video: Callable[[str], Path | None]
+    clips: Callable[[Sequence[int]], pa.ChunkedArray]
+    """The ids of the exported clips of some parts."""
 
 
 class Shown:
@@ -33,15 +35,13 @@ class Shown:
 
     def add(self, batch: pa.Table) -> None:
         """Note the next batch."""
-        ids = batch["clip_id"].to_pylist() if self.dropped or self._export else None
         staying = pc.equal(batch["outcome"], "kept").to_numpy()
-        if ids and self.dropped:
-            staying = staying & np.array([clip not in self.dropped for clip in ids], bool)
+        if self.dropped:
+            staying = staying & np.array([clip not in self.dropped for clip in batch["clip_id"].to_pylist()], bool)
         self._staying.append(staying)
-        if ids and self._export:
-            parts = pc.unique(batch[PART].filter(staying)).to_pylist()
-            exported = {clip for part in parts for clip in self._export.prompts(part)}
-            self._exported.append(staying & np.array([clip in exported for clip in ids], bool))
+        if self._export:
+            exported = self._export.clips(pc.unique(batch[PART].filter(staying)).to_pylist())
+            self._exported.append(staying & pc.is_in(batch["clip_id"], exported).to_numpy())
 
     @property
     def exported(self) -> int:

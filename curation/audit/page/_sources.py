@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from pathlib import Path
 from typing import TypeVar
 
 from faceloom.curation.footage.video import VideoError
@@ -20,9 +19,9 @@ WITHHELD = "samples of this source were removed, perhaps by a takedown"
 
 def unreadable(path: str, called: str = "the source file") -> str:
     """Why no picture can be read from ``path``, which the sentence calls ``called``; "" if that is worth a try."""
-    if is_remote(location(path)):
+    if "://" in path and is_remote(location(path)):
         return f"{called} is remote, and only local sources have pictures"
-    return "" if Path(path).is_file() else f"{called} no longer exists"
+    return "" if os.path.isfile(path) else f"{called} no longer exists"  # noqa: PTH113  # a page asks 20 000 times
 
 
 def read_apart(

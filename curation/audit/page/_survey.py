@@ -19,6 +19,7 @@ from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.table import source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
+from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._gallery import Gallery
 from faceloom.curation.audit.page._people import PeopleSurvey
 from faceloom.curation.audit.page._shown import Shown
@@ -82,6 +83,7 @@ def survey(
     review: int,
     named: Sequence[str],
     shown: Shown,
+    stored: SampleFields,
     say: Callable[[str], None],
 ) -> Survey:
     """Read the ledger of ``dataset``. ``shown`` gets its rows. Other arguments and errors are those of :func:`write_page`."""
@@ -138,7 +140,7 @@ def survey(
             "licences": licences.as_json(),
             "added": added.as_json(),
             "composition": made_of.finish(_VALUES_SHOWN),
-            "people": people.finish(),
+            "people": people.finish(stored),
         }
     examples = [(example, rows.shown[example.row]) for example in rows.examples]
     rows.withheld |= {example.row for example, row in examples if kept_out.may_show(row)}

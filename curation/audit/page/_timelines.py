@@ -2,9 +2,7 @@
 
 import base64
 import shlex
-from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any
@@ -20,15 +18,16 @@ from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_
 from faceloom.curation._time.sources import SOURCE
 from faceloom.curation._time.spans import Flags
 from faceloom.curation._time.table import COLUMNS, REMOVED, conformed, source_numbers, stretch_table
-from faceloom.curation._time.words import label, reason
-from faceloom.curation.audit.page._lines import lines_by_person
+from faceloom.curation._time.words import label
 from faceloom.curation.audit.page._people import add_glimpses
 from faceloom.curation.audit.page._sources import WITHHELD, unreadable
 from faceloom.curation.audit.page._stills import fair_parts, moments, read_stills
+from faceloom.curation.audit.page._timeline_packing import CHUNK, Source, pack_timelines
 from faceloom.curation.audit.page.packing import pack_json
 from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.tracks import TAKEN_DOWN
 from faceloom.shards.dataset import DatasetRecord
@@ -39,22 +38,9 @@ MOST_STRETCHES = 300_000
 MOST_FRAMES = 600
 PICTURED_SOURCES = 40
 """The frames are from so many sources at most."""
-_CHUNK = 50
-"""So many timelines are packed together, and unpacked when one of them is shown."""
 _HELD_TABLES = 16
 _PATIENCE_S, _ASKED_PATIENCE_S = 30.0, 1800.0
 """How long frames are read from a source; and from one that the user has named."""
-
-
-@dataclass
-class _Source:
-    """A source with its ``stretches``. ``frames`` has a time and a picture's number by the position of a stretch."""
-
-    path: str
-    stretches: pa.Table
-    note: str = ""
-    """Why it lacks frames, if another page would lack them too."""
-    frames: dict[int, tuple[float, int]] = field(default_factory=dict)
 
 
 class SourceSample:
@@ -130,56 +116,31 @@ def timelines(
     """
     (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
     table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
-    table = with_persons(dataset, table, taken)
+    table = with_persons(dataset, table, taken).combine_chunks()
     sources = list(_sources(table, taken, kept_out(dataset)))
     of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
-    pictures = _add_frames(sources[:named] if named else _pictured(sources), clips, say)
+    pictures = _add_frames(sources[:named] if named else _pictured(sources, table), table, clips, say)
     if people:
-        framed = ((each.stretches.slice(at, 1), n) for each in sources for at, (_, n) in each.frames.items())
+        framed = ((table.slice(each.rows[at], 1), n) for each in sources for at, (_, n) in each.frames.items())
         add_glimpses(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
     sources.sort(key=lambda source: not source.frames)
-    causes = {(cost.outcome, cost.rule): at for at, cost in enumerate(account.costs)}
-    listed, chunks, examples = [], [], _Examples()
-    for start in range(0, len(sources), _CHUNK):
-        entries, drawn = zip(
-            *(_packed(each, causes, config, dropped) for each in sources[start : start + _CHUNK]), strict=True
-        )
-        listed += entries
-        chunks.append(pack_json(drawn))
-        examples.add(entries, drawn)
+    packed = pack_timelines(sources, table, account, config, dropped)
     return {
-        **_totals(account, examples, config),
-        "listed": pack_json(listed),
+        **_totals(account, packed.examples, config),
+        "listed": pack_json(packed.listed),
         "kept": _kept(table) if len(sources) == account.sources else None,
-        "chunk": _CHUNK,
-        "chunks": chunks,
+        "chunk": CHUNK,
+        "chunks": packed.chunks,
         "pictures": [base64.b64encode(picture).decode("ascii") for picture in pictures],
         "dataset": shlex.quote(str(dataset)),
     }
 
 
-class _Examples:
-    """The stretch that stands for each cause in the opening: the longest with a frame, or else the longest."""
-
-    def __init__(self) -> None:
-        self.by_cause: dict[int, dict[str, Any]] = {}
-        self._worth: dict[int, tuple[bool, float]] = {}
-
-    def add(self, entries: Sequence[list[Any]], drawn: Sequence[dict[str, Any]]) -> None:
-        """Consider the sources of which :func:`_packed` gave this."""
-        for (_, key, _), timeline in zip(entries, drawn, strict=True):
-            for stretch in timeline["stretches"]:
-                t0_s, t1_s, _, _, cause, *_, picture = stretch
-                if (worth := (picture is not None, t1_s - t0_s)) > self._worth.get(cause, (False, -1.0)):
-                    self._worth[cause] = worth
-                    self.by_cause[cause] = {"source": key, "note": timeline["note"], "stretch": stretch}
-
-
-def _totals(account: Account, examples: _Examples, config: CurationConfig) -> dict[str, Any]:
+def _totals(account: Account, examples: Mapping[int, object], config: CurationConfig) -> dict[str, Any]:
     totals = account.as_json()
     for at, row in enumerate(totals["spent"]):
-        row |= {"label": label(row["outcome"], row["because"], config), "example": examples.by_cause.get(at)}
+        row |= {"label": label(row["outcome"], row["because"], config), "example": examples.get(at)}
     return totals
 
 
@@ -205,27 +166,28 @@ def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
     return found
 
 
-def _sources(table: pa.Table, ledger: pa.Table, taken_down: KeptOut) -> Iterator[_Source]:
+def _sources(table: pa.Table, ledger: pa.Table, taken_down: KeptOut) -> Iterator[Source]:
     """The sources of a ``table`` of stretches, which was made from ``ledger``."""
     starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
     names = ledger.select(["dataset", "source_key", "path"]).take(
         np.unique(source_numbers(ledger), return_index=True)[1]
     )
     paths = {(row["dataset"], row["source_key"]): row["path"] for row in names.to_pylist()}
-    is_gone = lost_samples(table, ledger)
+    is_gone = lost_samples(table, ledger).tolist()
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
         path = paths[first["dataset"], first["source_key"]]
-        note = WITHHELD if is_gone[start:stop].any() or taken_down.may_show(first | {"path": path}) else ""
-        yield _Source(path, table.slice(start, stop - start), note)
+        note = WITHHELD if any(is_gone[start:stop]) or taken_down.may_show(first | {"path": path}) else ""
+        yield Source(path, range(start, stop), note)
 
 
-def _pictured(sources: Sequence[_Source]) -> list[_Source]:
+def _pictured(sources: Sequence[Source], table: pa.Table) -> list[Source]:
     """The sources that get frames: for each cause, one that shows it; then the first."""
-    chosen: dict[int, _Source] = {}
+    chosen: dict[int, Source] = {}
     seen: set[str | None] = set()
-    for at, source in enumerate(sources):
-        rules = set(source.stretches["rule"].to_pylist())
+    all_rules = table["rule"].to_pylist()
+    for at, source in enumerate(counting(sources, len(sources), "source")):
+        rules = set(all_rules[source.rows.start : source.rows.stop])
         source.note = source.note or unreadable(source.path)
         if not source.note and not rules <= seen:
             chosen[at] = source
@@ -234,15 +196,13 @@ def _pictured(sources: Sequence[_Source]) -> list[_Source]:
     return list(chosen.values())[:PICTURED_SOURCES]
 
 
-def _add_frames(sources: Sequence[_Source], clips: set[str], say: Callable[[str], None]) -> list[bytes]:
+def _add_frames(sources: Sequence[Source], table: pa.Table, clips: set[str], say: Callable[[str], None]) -> list[bytes]:
     """Give frames to ``sources``, and return the pictures. If there are ``clips``: to all their stretches, and no others."""
     for source in sources:
         source.note = source.note or unreadable(source.path)
     sources = [source for source in sources if not source.note]
-    wanted = [
-        {at: row for at, row in enumerate(source.stretches.to_pylist()) if not clips or row["clip_id"] in clips}
-        for source in sources
-    ]
+    stretches = (table.slice(source.rows.start, len(source.rows)).to_pylist() for source in sources)
+    wanted = [{at: row for at, row in enumerate(own) if not clips or row["clip_id"] in clips} for own in stretches]
     needed = [len(set(moments([*rows.values()], len(rows))) - {None}) for rows in wanted]
     parts = needed if clips else fair_parts(needed, MOST_FRAMES)
     planned = [
@@ -252,7 +212,7 @@ def _add_frames(sources: Sequence[_Source], clips: set[str], say: Callable[[str]
     plans = [(source, times) for source, times in zip(sources, planned, strict=True) if times]
     asked = [(source.path, sorted(set(times.values()))) for source, times in plans]
     pictures: list[bytes] = []
-    read = read_stills(asked, _ASKED_PATIENCE_S if clips else _PATIENCE_S)
+    read = counting(read_stills(asked, _ASKED_PATIENCE_S if clips else _PATIENCE_S), len(asked), "source")
     for done, ((source, times), stills) in enumerate(zip(plans, read, strict=True), 1):
         numbers = {time_s: len(pictures) + at for at, time_s in enumerate(stills.pictures)}
         pictures += stills.pictures.values()
@@ -260,30 +220,3 @@ def _add_frames(sources: Sequence[_Source], clips: set[str], say: Callable[[str]
         source.note = stills.note
         say(f"frames of {done} of {len(plans)} sources")
     return pictures
-
-
-def _packed(
-    source: _Source, causes: Mapping[tuple[str, str], int], config: CurationConfig, dropped: Container[str]
-) -> tuple[list[Any], dict[str, Any]]:
-    """The entry of ``source`` in the list: dataset, key, and seconds by cause. And what its timeline draws."""
-    rows = source.stretches.to_pylist()
-    seconds: defaultdict[int, float] = defaultdict(float)
-    clips: dict[str, int] = {}
-    stretches = []
-    lines, people = lines_by_person(rows)
-    for at, (row, line) in enumerate(zip(rows, lines, strict=True)):
-        cause = causes[row["outcome"], row["rule"] or ""]
-        seconds[cause] += row["seconds"]
-        time_s, picture = source.frames.get(at, (None, None))
-        since = "dropped in review" if row["sample"] in dropped else ""
-        stretches.append(
-            [
-                *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
-                since if row["outcome"] == "kept" else reason(row, config),
-                *(clips.setdefault(row["clip_id"], len(clips)), row["sample"], int(row["estimated"])),
-                row["face"] and [round(1000 * side) for side in row["face"]],
-                *(time_s, picture),
-            ]
-        )
-    entry = [rows[0]["dataset"], rows[0]["source_key"], [[cause, round(each, 3)] for cause, each in seconds.items()]]
-    return entry, {"clips": list(clips), "note": source.note, "stretches": stretches, "people": people}

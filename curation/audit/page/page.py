@@ -3,7 +3,7 @@
 import base64
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime
 from importlib.resources import files
 from pathlib import Path
@@ -12,8 +12,10 @@ from typing import Any
 import faceloom
 from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation._batches import PART
+from faceloom.curation._time.account import Account
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page._exported import exported_picture, exported_preview, prompt_of
+from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._gallery import kept_picture
 from faceloom.curation.audit.page._shown import Export, Shown
 from faceloom.curation.audit.page._sources import WITHHELD
@@ -21,19 +23,22 @@ from faceloom.curation.audit.page._survey import survey
 from faceloom.curation.audit.page._timelines import timelines
 from faceloom.curation.audit.page.contents import rule_texts
 from faceloom.curation.audit.page.examples import Example
-from faceloom.curation.audit.page.previews import Preview, kept_preview, source_previews
+from faceloom.curation.audit.page.previews import Preview, _kept_preview, source_previews
 from faceloom.curation.audit.page.strata import MOST_ROWS
-from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.config import other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
+from faceloom.host._counting import counting
 from faceloom.page.html import assemble, is_page
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import read_bytes, write_atomic
+from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.storage import transfers
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import refuse_foreign
 
@@ -46,7 +51,8 @@ _SCRIPTS = (
     *("opening.js", "thresholds.js", "page.js"),
 )
 _TEXT_SHOWN = 400  # characters
-_CLIP = [field.name for field in fields(Clip)]
+_TIME_KEYS = ("LastModified", "last_modified", "mtime", "updated", "created")  # as the storages call it in a listing
+_CLIP = [each.name for each in fields(Clip)]
 
 
 @dataclass(frozen=True)
@@ -62,6 +68,7 @@ class Written:
     sampled: bool
     previews: int
     bytes: int
+    _account: Account | None = field(default=None, compare=False, repr=False)
 
 
 def write_page(
@@ -88,8 +95,18 @@ def write_page(
     refuse_foreign(out, is_audit_page)
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
-    shown = Shown(dataset, export)
-    found = survey(dataset, record, config, most_rows=most_rows, review=review, named=frames_of, shown=shown, say=say)
+    shown, stored = Shown(dataset, export), SampleFields(dataset)
+    found = survey(
+        dataset,
+        record,
+        config,
+        most_rows=most_rows,
+        review=review,
+        named=frames_of,
+        shown=shown,
+        stored=stored,
+        say=say,
+    )
     export = export if shown.exported else None
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
@@ -107,8 +124,8 @@ def write_page(
         "config": other_than_default(config),
         **found.contents,
         "time": timelines(dataset, record, found.account, found.sources, say, found.contents["people"], shown.dropped),
-        "gallery": [exported_picture(export, row) if export else kept_picture(dataset, row) for row in found.gallery],
-        "examples": _examples(dataset, export, found.examples, found.withheld, [*own_texts(config)], say),
+        "gallery": [exported_picture(export, row) if export else kept_picture(stored, row) for row in found.gallery],
+        "examples": _examples(stored, export, found.examples, found.withheld, [*own_texts(config)], say),
     }
     page = render(contents)
     try:
@@ -124,6 +141,7 @@ def write_page(
         sampled=packed < found.rows - found.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
+        _account=found.account,
     )
 
 
@@ -141,12 +159,19 @@ def render(contents: Mapping[str, Any]) -> bytes:
 
 def _written(dataset: Path) -> str:
     """When the newest ledger fragment was written, in UTC, to the minute."""
-    newest = max((path.stat().st_mtime for path in (dataset / LEDGER_FOLDER).glob("part-*.parquet")), default=0.0)
+    folder = dataset / LEDGER_FOLDER
+    if is_remote(folder):  # where each `stat` is a request
+        listed = [each for each in transfers.listing(folder) if each["name"].endswith(".parquet")]
+        listed.sort(key=lambda each: [each[key] for key in _TIME_KEYS if each.get(key)][:1])
+        paths = [folder / each["name"].rpartition("/")[2] for each in listed[-1:]]
+    else:
+        paths = list(folder.glob("part-*.parquet"))
+    newest = max((path.stat().st_mtime for path in paths), default=0.0)
     return datetime.fromtimestamp(newest, UTC).strftime("%Y-%m-%d %H:%M")
 
 
 def _examples(
-    dataset: Path,
+    stored: SampleFields,
     export: Export | None,
     examples: Sequence[tuple[Example, Mapping[str, Any]]],
     withheld: set[int],
@@ -155,9 +180,7 @@ def _examples(
 ) -> list[dict[str, Any]]:
     rows = [row for _, row in examples]
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
-    said: dict[str, str] = {}
-    for part in {row[PART] for row in rows}:
-        said |= caption_texts(dataset, part, [row for row in rows if row[PART] == part])
+    said = _read_captions(stored.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
     lost = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld]
     shown = [_rejected_part(row) for row in lost]
     from_sources = source_previews(
@@ -165,12 +188,12 @@ def _examples(
         {clip.clip_id: text_boxes[row["clip_id"]] for clip, row in zip(shown, lost, strict=True)},
     )
     made = []
-    for number, (example, row) in enumerate(examples, 1):
+    for number, (example, row) in enumerate(counting(examples, len(examples), "preview"), 1):
         caption = said.get(row["clip_id"])
         if row["outcome"] == "kept" and export:
             preview, caption = exported_preview(export, row), prompt_of(export, row)
         elif row["outcome"] == "kept":
-            preview = kept_preview(dataset, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
+            preview = _kept_preview(stored, row[PART], row["clip_id"], text_boxes[row["clip_id"]])
         elif example.row in withheld:
             preview = Preview(None, WITHHELD)
         else:
@@ -179,6 +202,14 @@ def _examples(
         made.append(_example(example, row, preview) | {"caption": caption, "texts": texts})
         say(f"{number} of {len(examples)} previews")
     return made
+
+
+def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    captions, said = SampleCaptions(dataset), dict[str, str]()
+    for part in {row[PART] for row in rows}:
+        found = captions.read(part, [row for row in rows if row[PART] == part])
+        said |= {clip: with_trigger(each.text, captions.trigger) for clip, each in found.items()}
+    return said
 
 
 def _rejected_part(row: Mapping[str, Any]) -> Clip:

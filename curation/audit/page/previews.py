@@ -11,6 +11,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation._vision.faces import CensusConfig, FaceFinder
+from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
 from faceloom.curation.footage.video import FrameReader, in_span, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
@@ -18,8 +19,8 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Face, landmarker_file
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.dataset import index_path
+from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
 from faceloom.storage.location import AnyPath, location
@@ -46,13 +47,13 @@ class Preview:
 
 def kept_preview(dataset: AnyPath, part: int, clip_id: str, text_boxes: Sequence[float] | None = None) -> Preview:
     """The beginning of a kept clip's sample in part ``part``, with its stored landmarks and ``text_boxes`` drawn on it."""
-    dataset = location(dataset)
-    if not index_path(dataset, part).is_file():
-        return Preview(None, f"{index_path(dataset, part)} does not exist")
+    return _kept_preview(SampleFields(location(dataset)), part, clip_id, text_boxes)
+
+
+def _kept_preview(stored: SampleFields, part: int, clip_id: str, text_boxes: Sequence[float] | None) -> Preview:
     try:
-        index, tar = read_index(index_path(dataset, part)), tar_path(dataset, part)
         video, landmarks, meta = (
-            decode_field(name, read_field(tar, index.entry(clip_id, name)))
+            decode_field(name, stored.read(part, clip_id, name))
             for name in ("video.mp4", "landmarks.u16.npy", "meta.json")
         )
         frames = decode_video(video)[:_FRAMES]
@@ -64,7 +65,7 @@ def kept_preview(dataset: AnyPath, part: int, clip_id: str, text_boxes: Sequence
         ]
         return Preview(encode_video(pictures, round(meta["fps"]), _CRF))
     except KeyError:
-        return Preview(None, f"{index_path(dataset, part)} does not list this clip")
+        return Preview(None, f"{index_path(stored.dataset, part)} does not list this clip")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 
