@@ -28,6 +28,7 @@ from faceloom.shards._format.measures import MEASURES_FOLDER, catalogue_measures
 from faceloom.shards._format.storage import map_parts, read_bytes
 from faceloom.shards._format.versions import file_versions
 from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.storage.location import is_remote
 
 _IDS = pa.schema([("clip_id", pa.string())])
 
@@ -65,7 +66,7 @@ def update_page(dataset: Path, page: Path) -> None:
             export.update_catalogue()
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
-        written = write_page(dataset, page, export=export.for_page() if export else None, stamp=stamp)
+        written = write_page(dataset, page, export=export.for_page() if export else None, stamp=stamp, _on_cluster=True)
     if written._account is not None:
         keep_account(dataset, ledger, written._account)
 
@@ -74,12 +75,12 @@ class _ExportFiles:
     """The export of ``dataset`` in ``folder``. ``versions`` has its fragments by name."""
 
     def __init__(self, dataset: Path, folder: Path) -> None:
-        self.folder, self._catalogue = folder, Catalogue(dataset)
+        self.folder, self._catalogue = folder.absolute(), Catalogue(dataset.absolute())
         self.versions = versions = file_versions(fragment_path(folder, 0).parent)
         self._extract = Extract(
             "exported",
             1,
-            partial(_read_ids, folder.absolute()),
+            partial(_read_ids, self.folder),
             lambda _, record: [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))],
         )
 
@@ -108,7 +109,12 @@ def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table
 def _stamp(dataset: Path, export: _ExportFiles | None) -> str:
     """A hash of what the page is made from. Records stand for the files whose checksums they have."""
     names = [kind.name for kind in KINDS if kind.affects and kind.name != MEASURES_FOLDER]
-    files = file_versions(dataset)
+    if is_remote(dataset):
+        files = file_versions(dataset)
+    else:  # the user may keep large files in the folder
+        files = {
+            name: hashlib.sha256(read_bytes(dataset / name)).hexdigest() for name in names if (dataset / name).is_file()
+        }
     return fingerprint(
         page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
         export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],

@@ -38,6 +38,8 @@ _NUMBERS = (
     *("face_crop_share", "face_height_px", "upscale", "width_px", "height_px"),
 )
 _SCHEMA = pa.schema([*((name, pa.string()) for name in _TEXTS), *((name, pa.float64()) for name in _NUMBERS)])
+COLUMNS = list(dict.fromkeys([*_SCHEMA.names, *receipts.COLUMNS, "outcome", "stretches"]))
+"""What is read of the ledger."""
 _Floats = npt.NDArray[np.float64]
 
 
@@ -112,8 +114,7 @@ class Samples:
 
 def read_traits(root: Path, record: DatasetRecord) -> Traits:
     """The traits of all samples that are kept and not taken down. Raises :class:`UserError` if a file cannot be read."""
-    columns = list(dict.fromkeys([*_SCHEMA.names, *receipts.COLUMNS, "outcome", "stretches"]))
-    return traits_of(root, record, ledger_fragments(root, columns))
+    return traits_of(root, record, ledger_fragments(root, COLUMNS))
 
 
 def samples_meeting(table: SampleTable, traits: Traits, where: str | None) -> npt.NDArray[np.bool_]:

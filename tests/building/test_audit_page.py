@@ -1,6 +1,7 @@
 """The audit page of a build: its pictures are those of the export, and it is written only when it is outdated."""
 
 import base64
+import hashlib
 import io
 import json
 import shutil
@@ -9,6 +10,7 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
+import pyarrow.parquet as pq
 import pytest
 from rich.console import Console
 
@@ -19,6 +21,7 @@ from faceloom.curation.captions.store import Caption, write_captions
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.shards._format.decisions import Decision, Place, append_decisions
+from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage.location import location
 from tests.curation.audit.page.test_opening import TOLD, brightness, written
 from tests.curation.exports.test_exports import dataset_of, decoded, export
@@ -96,6 +99,20 @@ def test_it_is_written_again_when_decisions_or_export_change_and_not_otherwise(b
     assert "missing from the export" in contents(request)["gallery"][0]["note"]
     shutil.rmtree(request.export)
     assert [update(), update()] == [[second.clip_id, third.clip_id], False]
+
+
+def test_the_catalogue_follows_the_export(built):
+    request, (first, _, _) = built
+    record, sha256 = DatasetRecord.load(request.dataset), hashlib.sha256(ledger_path(request.dataset, 0).read_bytes())
+    record.model_copy(update={"ledger": (sha256.hexdigest(),), "continues": (record.checksum,)}).save(request.dataset)
+    (request.dataset / "catalogue").mkdir()
+    update_page(request.dataset, request.audit)
+    assert contents(request)["exported"] == 2
+    fragment = request.export / "outcomes/part-00000.parquet"
+    pq.write_table(pq.read_table(fragment).slice(0, 1), fragment)
+    update_page(request.dataset, request.audit)
+    (volume,) = request.dataset.glob("catalogue/exported-*")
+    assert (contents(request)["exported"], pq.read_table(volume)["clip_id"].to_pylist()) == (1, [first.clip_id])
 
 
 def test_it_sees_the_export_that_was_just_made_and_is_also_written_after_a_refusal(built):

@@ -1,8 +1,7 @@
 """Stills and loops of kept samples as the trainer gets them, from the videos of an export."""
 
 import base64
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +14,6 @@ from faceloom.curation.audit.page._stills import small_jpeg
 from faceloom.curation.audit.page.previews import _CRF, _FPS, Preview, _fitting, _resized
 from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.shards.video import encode_video
-from faceloom.storage import transfers
-from faceloom.storage.location import is_remote
 
 
 def prompt_of(export: Export, row: Mapping[str, Any]) -> str | None:
@@ -28,8 +25,7 @@ def exported_picture(export: Export, row: Mapping[str, Any]) -> dict[str, Any]:
     """The first frame of the exported sample of ``row`` with its prompt, as JSON. If it cannot be read, ``note`` says why."""
     made = {"source": row["source_key"], "sample": row["clip_id"], "prompt": prompt_of(export, row)}
     try:
-        with _fetching(export, row) as video:
-            (frame,) = FrameReader(probe(str(video))).frames(np.zeros(1, np.int64))
+        (frame,) = FrameReader(probe(str(_video(export, row)))).frames(np.zeros(1, np.int64))
     except Exception as error:  # the page then lacks only this picture
         return made | {"picture": None, "note": note_of(error)}
     return made | {"picture": base64.b64encode(small_jpeg(frame)).decode("ascii"), "note": ""}
@@ -38,25 +34,14 @@ def exported_picture(export: Export, row: Mapping[str, Any]) -> dict[str, Any]:
 def exported_preview(export: Export, row: Mapping[str, Any]) -> Preview:
     """The whole exported sample of ``row``, small and silent. Nothing is drawn on it."""
     try:
-        with _fetching(export, row) as video:
-            probed = probe(str(video))
-            frames = FrameReader(probed).frames(sample_indices(probed.pts_s, _FPS))
-            return Preview(encode_video((_resized(frame, _fitting(frame)) for frame in frames), _FPS, _CRF))
+        probed = probe(str(_video(export, row)))
+        frames = FrameReader(probed).frames(sample_indices(probed.pts_s, _FPS))
+        return Preview(encode_video((_resized(frame, _fitting(frame)) for frame in frames), _FPS, _CRF))
     except Exception as error:  # the page then lacks only this preview
         return Preview(None, note_of(error))
 
 
-@contextmanager
-def _fetching(export: Export, row: Mapping[str, Any]) -> Iterator[Path]:
-    """A local file with the video of ``row``."""
+def _video(export: Export, row: Mapping[str, Any]) -> Path:
     if (video := export.video(row["clip_id"])) is None:
         raise FileNotFoundError("the video of this clip is missing from the export")
-    if not is_remote(video):
-        yield video
-        return
-    local = transfers.current().scratch.file(video.suffix)
-    try:
-        local.write_bytes(transfers.read_bytes(video))
-        yield local
-    finally:
-        local.unlink(missing_ok=True)
+    return video

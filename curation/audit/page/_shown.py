@@ -29,7 +29,7 @@ class Shown:
 
     def __init__(self, dataset: Path, export: Export | None) -> None:
         self.dropped: set[str] = dropped_ids(SampleTable(dataset).left_out("not_dropped"))
-        self._export = export
+        self._clips = None if export is None else export.clips
         self._staying: list[npt.NDArray[np.bool_]] = []
         self._exported: list[npt.NDArray[np.bool_]] = []
 
@@ -39,8 +39,8 @@ class Shown:
         if self.dropped:
             staying = staying & np.array([clip not in self.dropped for clip in batch["clip_id"].to_pylist()], bool)
         self._staying.append(staying)
-        if self._export:
-            exported = self._export.clips(pc.unique(batch[PART].filter(staying)).to_pylist())
+        if self._clips is not None:
+            exported = self._clips(pc.unique(batch[PART].filter(staying)).to_pylist())
             self._exported.append(staying & pc.is_in(batch["clip_id"], exported).to_numpy())
 
     @property

@@ -2,9 +2,12 @@
 
 The first reading finds the range of each histogram, and which rows and sources the page gets. The second one counts the
 values and takes those rows. In between, memory holds a few numbers per row.
+
+Three subjects need nothing from each other. They share these readings, or each is a task on the cluster.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -12,226 +15,250 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from faceloom.curation._batches import ROW, Fragments, joined, rows_in
+from faceloom.curation._batches import ROW, Fragments
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import rows_and_stretches
-from faceloom.curation._time.sources import SourceSurvey
+from faceloom.curation._time.sources import KEYS, SourceSurvey
 from faceloom.curation._time.table import source_names
 from faceloom.curation.audit.page._added import AddedColumns, values_of
 from faceloom.curation.audit.page._fields import SampleFields
-from faceloom.curation.audit.page._gallery import Gallery
 from faceloom.curation.audit.page._people import PeopleSurvey
+from faceloom.curation.audit.page._rows import Rows
 from faceloom.curation.audit.page._shown import Shown
 from faceloom.curation.audit.page._timelines import SourceSample, lost_samples
 from faceloom.curation.audit.page.contents import (
     _Charts,
     _Failures,
     _Licences,
-    otherwise_decided,
-    packed_rows,
-    strata_json,
 )
-from faceloom.curation.audit.page.examples import Example, choose
-from faceloom.curation.audit.page.strata import Stratum, stratify
-from faceloom.curation.audit.what_if import ledger_columns, needed_statistics, rows_of_manifest
+from faceloom.curation.audit.page.examples import Example
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import (
     FAILED,
     KEPT,
-    Decisions,
-    recorded,
     statistic_columns,
-    statistics_of_rules,
 )
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
+from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.shards._format import receipts
 from faceloom.shards._selecting.running_composition import RunningComposition
-from faceloom.shards._selecting.scratch_sql import scratch_database
+from faceloom.shards._selecting.scratch_sql import Scratch, scratch_database
+from faceloom.shards._selecting.traits import COLUMNS as TRAIT_COLUMNS
 from faceloom.shards.dataset import DatasetRecord
 
-_DATASETS_SHOWN = 40
+_LEAST_BLOCKS_FOR_TASKS = 128
 _VALUES_SHOWN = 8
 _FIRST_READ = (*receipts.COLUMNS, "outcome", "rule", "value", "threshold", "stage", "error", "message")
 
 
 @dataclass(frozen=True)
-class Survey:
-    """What a page needs of a ledger of ``rows`` rows, of which ``failed`` have failed.
+class Asked:
+    """The arguments of :func:`write_page`, with what is known of its ``dataset``."""
 
-    ``contents`` is ready for the page. ``examples`` have their rows, with the column ``PART``; the rows ``withheld``
-    among them must not be shown from their sources. ``gallery`` has the rows of the opening's pictures.
+    dataset: Path
+    record: DatasetRecord
+    config: CurationConfig
+    most_rows: int
+    review: int
+    named: Sequence[str]
+    shown: Shown
+
+
+@dataclass(frozen=True)
+class Decided:
+    """Of the ledger's ``rows``, so many have ``failed``, and so many are ``exported``. ``contents`` is ready for the page.
+
+    ``examples`` have their rows, with the column ``PART``. ``gallery`` has the rows of the opening's pictures.
     """
 
     rows: int
     failed: int
+    exported: int
     contents: dict[str, Any]
     examples: list[tuple[Example, dict[str, Any]]]
-    withheld: set[int]
     gallery: list[dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Spent:
+    """Where the time went. ``incomplete`` are the rows of all sources that have lost samples."""
+
     account: Account
     sources: SourceSample
+    incomplete: npt.NDArray[np.int64]
 
 
-def survey(
-    dataset: Path,
-    record: DatasetRecord,
-    config: CurationConfig,
-    *,
-    most_rows: int,
-    review: int,
-    named: Sequence[str],
-    shown: Shown,
-    stored: SampleFields,
-    say: Callable[[str], None],
-) -> Survey:
-    """Read the ledger of ``dataset``. ``shown`` gets its rows. Other arguments and errors are those of :func:`write_page`."""
-    fragments, kept_out = Fragments(dataset), receipts.kept_out(dataset)
-    receipts.refuse_lanes_put_back(dataset)
-    charts, failures, licences = _Charts(config), _Failures(), _Licences()
-    rows, seen = _Rows(config), SourceSurvey()
+@dataclass(frozen=True)
+class Survey:
+    """What a page needs of a ledger. ``makeup`` is ready for the page."""
+
+    decided: Decided
+    makeup: dict[str, Any]
+    spent: Spent
+
+    def list_withheld(self, kept_out: receipts.KeptOut) -> set[int]:
+        """The rows of the examples that must not be shown from their sources."""
+        examples = self.decided.examples
+        return {each.row for each, row in examples if each.row in self.spent.incomplete or kept_out.may_show(row)}
+
+
+def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on_cluster: bool) -> Survey:
+    """Read the ledger. The other arguments and the errors are as in :func:`write_page`."""
+    receipts.refuse_lanes_put_back(asked.dataset)
+    if on_cluster and is_connected() and asked.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
+        return _survey_on_cluster(asked)
+    fragments, total = Fragments(asked.dataset), 0
     with scratch_database() as scratch:
-        added, made_of = AddedColumns(dataset, record, scratch), RunningComposition(dataset, record, scratch)
-        people = PeopleSurvey(dataset, scratch)
-        for batch in fragments.batches([*_FIRST_READ, *statistics_under(config)]):
-            if kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
-                receipts.refuse_put_back(dataset, batch)
-            columns = statistic_columns(batch, config)
-            rows.survey(batch, columns)
-            charts.survey(columns, len(batch))
-            added.survey(batch, values_of(dataset, added.measures, batch))
-            failures.add(batch)
-            licences.add(batch)
-            seen.add(batch)
-            shown.add(batch)
-            say(f"{rows.total:,} rows")
-        if not rows.total:
-            raise UserError(
-                f"the ledger of {dataset} has no rows yet; run the same `build` or `curate` command until it finishes a block"
-            )
-        sources = seen.finish()
-        sample = SourceSample(len(sources), named)
-        outcome = rows.choose(most_rows, review, shown.rows())
-        added.choose(outcome == KEPT, [example.row for example in rows.examples], most_rows)
+        decisions, makeup, time = _Decisions(asked, scratch), _Makeup(asked, scratch), _Time(asked)
+        for batch in fragments.batches(decisions.first_columns):
+            decisions.survey(batch)
+            time.survey(batch)
+            total += len(batch)
+            say(f"{total:,} rows")
+        decisions.choose()
 
         def counted() -> Iterator[pa.Table]:
             for batch in fragments.batches():
-                start, values = batch[ROW][0].as_py(), values_of(dataset, [*added.measures, *made_of.measures], batch)
-                rows.take(batch)
-                charts.count(statistic_columns(batch, config), outcome[start : start + len(batch)] == KEPT)
-                added.count(batch, values)
-                people.add(batch, made_of.add(batch, values))
-                say(f"{start + len(batch):,} of {rows.total:,} rows")
-                yield batch.select([name for name in sample.COLUMNS if name in batch.column_names])
+                values = values_of(asked.dataset, [*decisions.measures, *makeup.measures], batch)
+                decisions.count(batch, values)
+                makeup.count(batch, values)
+                say(f"{batch[ROW][0].as_py() + len(batch):,} of {total:,} rows")
+                yield batch
+
+        spent = time.count(counted())
+        return Survey(decisions.finish(), makeup.finish(stored), spent)
+
+
+def _survey_on_cluster(asked: Asked) -> Survey:
+    root = asked.dataset.absolute()
+    given = replace(asked, dataset=root), Fragments(root)
+    subjects: list[Callable[[Asked, Fragments], Any]] = [_read_decisions, _read_makeup, _read_time]
+    decided, makeup, spent = map_tasks(lambda read: read(*given), subjects, "subject")
+    # Commands name the dataset as the user does.
+    decided.contents["added"]["dataset"] = shlex.quote(str(asked.dataset))
+    notes = makeup["composition"]["notes"]
+    notes[:] = [note.replace(str(root), str(asked.dataset)) for note in notes]
+    return Survey(decided, makeup, spent)
+
+
+def _read_decisions(asked: Asked, fragments: Fragments) -> Decided:
+    with scratch_database() as scratch:
+        decisions = _Decisions(asked, scratch)
+        for batch in fragments.batches(decisions.first_columns):
+            decisions.survey(batch)
+        decisions.choose()
+        for batch in fragments.batches():
+            decisions.count(batch, values_of(asked.dataset, decisions.measures, batch))
+        return decisions.finish()
+
+
+def _read_makeup(asked: Asked, fragments: Fragments) -> dict[str, Any]:
+    with scratch_database() as scratch:
+        makeup = _Makeup(asked, scratch)
+        for batch in fragments.batches(TRAIT_COLUMNS):
+            makeup.count(batch, values_of(asked.dataset, makeup.measures, batch))
+        return makeup.finish(SampleFields(asked.dataset))
+
+
+def _read_time(asked: Asked, fragments: Fragments) -> Spent:
+    time = _Time(asked)
+    for batch in fragments.batches(KEYS):
+        time.survey(batch)
+    return time.count(fragments.batches(SourceSample.COLUMNS))
+
+
+class _Decisions:
+    """Rules, statistics and examples. All batches go to :meth:`survey`, and after :meth:`choose` to :meth:`count`."""
+
+    def __init__(self, asked: Asked, scratch: Scratch) -> None:
+        self._asked, self._kept_out = asked, receipts.kept_out(asked.dataset)
+        self._charts, self._failures, self._licences = _Charts(asked.config), _Failures(), _Licences()
+        self._rows, self._added = Rows(asked.config), AddedColumns(asked.dataset, asked.record, scratch)
+        self._outcome: npt.NDArray[np.int8] = np.zeros(0, np.int8)
+        self.first_columns, self.measures = [*_FIRST_READ, *statistics_under(asked.config)], self._added.measures
+
+    def survey(self, batch: pa.Table) -> None:
+        asked = self._asked
+        if self._kept_out.rows(batch).any():  # the refusal would read the receipts again for every batch
+            receipts.refuse_put_back(asked.dataset, batch)
+        columns = statistic_columns(batch, asked.config)
+        self._rows.survey(batch, columns)
+        self._charts.survey(columns, len(batch))
+        self._added.survey(batch, values_of(asked.dataset, self.measures, batch))
+        self._failures.add(batch)
+        self._licences.add(batch)
+        asked.shown.add(batch)
+
+    def choose(self) -> None:
+        asked, rows = self._asked, self._rows
+        if not rows.total:
+            raise UserError(
+                f"the ledger of {asked.dataset} has no rows yet; run the same `build` or `curate` command until it "
+                "finishes a block"
+            )
+        self._outcome = rows.choose(asked.most_rows, asked.review, asked.shown.rows())
+        self._added.choose(self._outcome == KEPT, [example.row for example in rows.examples], asked.most_rows)
+
+    def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
+        start = batch[ROW][0].as_py()
+        self._rows.take(batch)
+        kept = self._outcome[start : start + len(batch)] == KEPT
+        self._charts.count(statistic_columns(batch, self._asked.config), kept)
+        self._added.count(batch, values)
+
+    def finish(self) -> Decided:
+        rows = self._rows
+        rows.gallery.look_up_people(self._asked.dataset)
+        contents = {
+            **self._charts.as_json(),
+            **rows.as_json(),
+            "failures": self._failures.as_json(),
+            "licences": self._licences.as_json(),
+            "added": self._added.as_json(),
+        }
+        examples = [(example, rows.shown[example.row]) for example in rows.examples]
+        failed = int(np.sum(self._outcome == FAILED))
+        return Decided(rows.total, failed, self._asked.shown.exported, contents, examples, rows.gallery.chosen())
+
+
+class _Makeup:
+    """The composition and the people, which need only one reading."""
+
+    def __init__(self, asked: Asked, scratch: Scratch) -> None:
+        self._composition = RunningComposition(asked.dataset, asked.record, scratch)
+        self._people, self.measures = PeopleSurvey(asked.dataset, scratch), self._composition.measures
+
+    def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
+        self._people.add(batch, self._composition.add(batch, values))
+
+    def finish(self, stored: SampleFields) -> dict[str, Any]:
+        return {"composition": self._composition.finish(_VALUES_SHOWN), "people": self._people.finish(stored)}
+
+
+class _Time:
+    """The account, and the sources that get a timeline."""
+
+    def __init__(self, asked: Asked) -> None:
+        self._asked, self._seen = asked, SourceSurvey()
+
+    def survey(self, batch: pa.Table) -> None:
+        self._seen.add(batch)
+
+    def count(self, batches: Iterable[pa.Table]) -> Spent:
+        sources = self._seen.finish()
+        sample, incomplete = SourceSample(len(sources), self._asked.named), [np.zeros(0, np.int64)]
+        narrow = (batch.select([name for name in sample.COLUMNS if name in batch.column_names]) for batch in batches)
 
         def stretches() -> Iterator[pa.Table]:
-            for whole, table in rows_and_stretches(dataset, sources, counted()):
+            for whole, table in rows_and_stretches(self._asked.dataset, sources, narrow):
                 sample.add(whole)
-                rows.withhold(whole, table)
+                if (lost := lost_samples(table, whole)).any():
+                    gone = source_names(table.filter(lost)).dictionary
+                    incomplete.append(whole[ROW].filter(pc.is_in(source_names(whole), gone)).to_numpy())
                 yield table
 
         account = account_of(stretches())
-        rows.gallery.look_up_people(dataset)
-        contents = {
-            **charts.as_json(),
-            **rows.as_json(),
-            "failures": failures.as_json(),
-            "licences": licences.as_json(),
-            "added": added.as_json(),
-            "composition": made_of.finish(_VALUES_SHOWN),
-            "people": people.finish(stored),
-        }
-    examples = [(example, rows.shown[example.row]) for example in rows.examples]
-    rows.withheld |= {example.row for example, row in examples if kept_out.may_show(row)}
-    failed = int(np.sum(outcome == FAILED))
-    return Survey(rows.total, failed, contents, examples, rows.withheld, rows.gallery.chosen(), account, sample)
-
-
-class _Rows:
-    """Chooses and takes the rows that the page decides again, and its ``examples``; ``shown`` has those by their row."""
-
-    def __init__(self, config: CurationConfig) -> None:
-        self._config = config
-        self.total = self._otherwise = 0
-        self.examples: list[Example] = []
-        self.shown: dict[int, dict[str, Any]] = {}
-        self.withheld: set[int] = set()
-        self.gallery = Gallery(np.zeros(0, bool))
-        self._datasets: dict[str, int] = {}
-        self._names: list[str] = []
-        self._columns: dict[str, list[npt.NDArray[Any]]] = {}
-        self._needed = set(statistics_of_rules(config))
-        self._strata: list[Stratum] = []
-        self._chosen = self._example_rows = np.zeros(0, np.int64)
-        self._taken: list[pa.Table] = []
-
-    def survey(self, batch: pa.Table, statistics: dict[str, npt.NDArray[np.float64]]) -> None:
-        decisions, names = recorded(batch, self._config), batch["dataset"].combine_chunks().dictionary_encode()
-        numbers = [self._datasets.setdefault(name, len(self._datasets)) for name in names.dictionary.to_pylist()]
-        columns: dict[str, npt.NDArray[Any]] = {
-            "dataset": np.array(numbers, np.min_scalar_type(len(self._datasets)))[names.indices.to_numpy()],
-            "further": ~rows_of_manifest(batch),
-            "outcome": decisions.outcome,
-            "rule": decisions.rule,
-            "excess": decisions.value - decisions.threshold,
-        }
-        for name, column in columns.items():
-            self._columns.setdefault(name, []).append(column)
-        if (kept := decisions.outcome == KEPT).any():
-            self._needed.intersection_update(needed_statistics(statistics, kept, self._config))
-        self._otherwise += otherwise_decided(statistics, decisions.outcome, decisions.rule, self._config)
-        self.total += len(batch)
-
-    def choose(self, most_rows: int, review: int, may_show: npt.NDArray[np.bool_]) -> npt.NDArray[np.int8]:
-        """Choose, after all batches were surveyed. Only samples in ``may_show[N]`` are pictured. Returns all outcomes."""
-        dataset, further, outcome, rule, excess = (np.concatenate(self._columns.pop(n)) for n in [*self._columns])
-        decisions = Decisions(outcome, rule, excess, np.broadcast_to(0.0, self.total))
-        self._names, positions = _largest(dict(zip(self._datasets, np.bincount(dataset).tolist(), strict=True)))
-        self._strata = stratify(positions[dataset], decisions, further, most_rows)
-        hidden = (outcome == KEPT) & ~may_show  # like failed rows, they are no examples
-        self.examples = choose(replace(decisions, outcome=np.where(hidden, np.int8(FAILED), outcome)), review)
-        self._example_rows = np.array(sorted(example.row for example in self.examples), np.int64)
-        self.gallery = Gallery(may_show)
-        shown = self._example_rows, self.gallery.candidates
-        self._chosen = np.unique(np.concatenate([*shown, *(stratum.rows for stratum in self._strata)]))
-        return outcome
-
-    def take(self, batch: pa.Table) -> None:
-        packed = {"source_key", "t0_s", "t1_s", *ledger_columns(self._config)} - {"leap_marks"}
-        taken = batch.select([name for name in batch.column_names if name in packed]).take(rows_in(batch, self._chosen))
-        self._taken.append(taken)
-        self.gallery.take(batch)
-        if len(examples := rows_in(batch, self._example_rows)):
-            self.shown |= {row[ROW]: row for row in batch.take(examples).to_pylist()}
-
-    def withhold(self, whole: pa.Table, stretches: pa.Table) -> None:
-        """Note the examples among the rows of ``whole`` sources whose source has lost samples."""
-        examples = whole.filter(np.isin(whole[ROW].to_numpy(), self._example_rows))
-        if len(examples) and (lost := lost_samples(stretches, whole)).any():
-            gone = set(source_names(stretches.filter(lost)).dictionary.to_pylist())
-            named = zip(examples[ROW].to_pylist(), source_names(examples).to_pylist(), strict=True)
-            self.withheld |= {row for row, source in named if source in gone}
-
-    def as_json(self) -> dict[str, Any]:
-        taken = joined(self._taken)
-        columns = statistic_columns(taken, self._config)
-        strata = [replace(stratum, rows=np.searchsorted(self._chosen, stratum.rows)) for stratum in self._strata]
-        pictured = [*(example.row for example in self.examples), *(row[ROW] for row in self.gallery.chosen())]
-        shown = np.searchsorted(self._chosen, pictured).tolist()
-        needed = sorted(self._needed & columns.keys())
-        return {
-            "datasets": self._names,
-            "strata": strata_json(strata),
-            "packed": packed_rows(taken, columns, strata, shown, self._config) | {"needed": needed},
-            "otherwise": self._otherwise,
-        }
-
-
-def _largest(rows: dict[str, int]) -> tuple[list[str], npt.NDArray[np.int8]]:
-    """The datasets with most ``rows``, with the rest combined under one name, and the position of each in that list."""
-    names = sorted(rows, key=lambda name: (-rows[name], name))
-    if len(names) > _DATASETS_SHOWN:
-        names = [*names[: _DATASETS_SHOWN - 1], f"{len(names) - _DATASETS_SHOWN + 1} smaller datasets"]
-    positions = {name: at for at, name in enumerate(names)}
-    return names, np.array([positions.get(name, len(names) - 1) for name in rows], np.int8)
+        return Spent(account, sample, np.concatenate(incomplete))

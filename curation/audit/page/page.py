@@ -19,7 +19,7 @@ from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._gallery import kept_picture
 from faceloom.curation.audit.page._shown import Export, Shown
 from faceloom.curation.audit.page._sources import WITHHELD
-from faceloom.curation.audit.page._survey import survey
+from faceloom.curation.audit.page._survey import Asked, survey
 from faceloom.curation.audit.page._timelines import timelines
 from faceloom.curation.audit.page.contents import rule_texts
 from faceloom.curation.audit.page.examples import Example
@@ -34,6 +34,7 @@ from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.page.html import assemble, is_page
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards._format.trigger import with_trigger
@@ -81,10 +82,12 @@ def write_page(
     *,
     export: Export | None = None,
     stamp: str = "",
+    _on_cluster: bool = False,
 ) -> Written:
     """Write the page of ``dataset`` to ``out``. ``say`` receives the progress. At least ``review`` clips are shown, if there
     are as many. If ``frames_of`` names clip ids or source keys, the timelines have a frame of each of their stretches.
     Kept clips are shown from the ``export``, if that has any. The page stores ``stamp``, by which a caller can know it again.
+    ``_on_cluster`` says that the nodes see the dataset, if this process has joined a cluster.
 
     If the ledger has more than ``most_rows`` rows, the page has a sample of them. Raises :class:`UserError` if there is no
     dataset, if its ledger is empty or cannot be read, if ``out`` cannot be written, or if it exists and is not an audit page.
@@ -96,25 +99,17 @@ def write_page(
     record = DatasetRecord.load(dataset)
     config = recorded_config(record.config)
     shown, stored = Shown(dataset, export), SampleFields(dataset)
-    found = survey(
-        dataset,
-        record,
-        config,
-        most_rows=most_rows,
-        review=review,
-        named=frames_of,
-        shown=shown,
-        stored=stored,
-        say=say,
-    )
-    export = export if shown.exported else None
+    asked = Asked(dataset, record, config, most_rows, review, frames_of, shown)
+    surveyed = survey(asked, stored, say, on_cluster=_on_cluster)
+    found, makeup, spent = surveyed.decided, surveyed.makeup, surveyed.spent
+    export, withheld = export if found.exported else None, surveyed.list_withheld(kept_out(dataset))
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": str(dataset),
         "review": None if is_remote(dataset) else f"faceloom review {shlex.quote(str(dataset))}",
         "stamp": stamp,
         "dropped": len(shown.dropped),
-        "exported": shown.exported,
+        "exported": found.exported,
         "version": faceloom.__version__,
         "complete": record.complete,
         "written": _written(dataset),
@@ -123,9 +118,10 @@ def write_page(
         "rules": rule_texts(config),
         "config": other_than_default(config),
         **found.contents,
-        "time": timelines(dataset, record, found.account, found.sources, say, found.contents["people"], shown.dropped),
+        **makeup,
+        "time": timelines(dataset, record, spent.account, spent.sources, say, makeup["people"], shown.dropped),
         "gallery": [exported_picture(export, row) if export else kept_picture(stored, row) for row in found.gallery],
-        "examples": _examples(stored, export, found.examples, found.withheld, [*own_texts(config)], say),
+        "examples": _examples(stored, export, found.examples, withheld, [*own_texts(config)], say),
     }
     page = render(contents)
     try:
@@ -141,7 +137,7 @@ def write_page(
         sampled=packed < found.rows - found.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
-        _account=found.account,
+        _account=spent.account,
     )
 
 

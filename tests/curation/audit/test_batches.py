@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from ray import cloudpickle
 
 from faceloom.curation._batches import Fragments
 from faceloom.curation.audit.page.histograms import _Counting
@@ -183,6 +184,27 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
 
     monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 600)
     assert contents(root, frames_of=named) == page
+
+
+def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    root, tasks = built(Path("set"), spread(LEDGER), 200), Counter()
+    page = contents(root)
+
+    def apart(function, items, unit, _total=None):
+        for item in items:
+            tasks[unit] += 1
+            work, given = cloudpickle.loads(cloudpickle.dumps((function, item)))
+            with monkeypatch.context() as node:
+                node.chdir(root)
+                result = cloudpickle.dumps(work(given))
+            yield cloudpickle.loads(result)
+
+    patches = {"_survey.is_connected": lambda: True, "_survey._LEAST_BLOCKS_FOR_TASKS": 1, "_survey.map_tasks": apart}
+    for name, value in (patches | {"_timeline_packing.map_tasks": apart}).items():
+        monkeypatch.setattr(f"faceloom.curation.audit.page.{name}", value)
+    assert contents(root, _on_cluster=True) == page
+    assert tasks == {"subject": 3, "timeline group": 1}
 
 
 def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
