@@ -2,6 +2,7 @@
 
 import hashlib
 import io
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -103,10 +104,16 @@ def _encode_index(index: LayerIndex) -> bytes:
 
 def read_index(path: AnyPath) -> LayerIndex:
     """Read what :func:`write_index` wrote. Raises :class:`DamageError` that names the file if that is not possible."""
-    path = location(path)
-    table = _read_rows(path)
+    return _parse_index(location(path))
+
+
+def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | None = None) -> LayerIndex:
+    """``data`` are the file's bytes, if they are at hand. With ``keys``, the other samples get no entries."""
+    table = _read_rows(path, data)
     try:
         metadata = {name.decode(): value.decode() for name, value in table.schema.metadata.items()}
+        if keys is not None:
+            table = table.filter(pa.array([key in keys for key in table["key"].to_pylist()], pa.bool_()))
         columns = table.to_pydict()
         entries = [
             Entry(sample, key, field, offset, nbytes, dtype, None if shape is None else tuple(shape), crc32c)
@@ -126,10 +133,11 @@ def read_index(path: AnyPath) -> LayerIndex:
         raise _unreadable(path, error) from error
 
 
-def _read_rows(path: AnyPath) -> pa.Table:
+def _read_rows(path: AnyPath, data: bytes | None = None) -> pa.Table:
     """The entries as a table, which is much faster if only a few are needed. Raises like :func:`read_index`."""
     try:
-        with pq.ParquetFile(parquet_source(location(path)), page_checksum_verification=True) as file:
+        source = parquet_source(location(path)) if data is None else pa.BufferReader(data)
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
         if not table.schema.equals(INDEX_SCHEMA):
             raise ValueError("its columns are not those of an index")
@@ -169,11 +177,23 @@ def read_field(tar: AnyPath, entry: Entry) -> bytes:
 
     Raises :class:`DamageError` that names tar and member if the bytes are cut short or altered.
     """
-    tar = location(tar)
+    return _read_fields(location(tar), [entry])[entry.field]
+
+
+def _read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
+    """Like :func:`read_field`, for fields of one sample."""
+    start, stop = min(each.offset for each in entries), max(each.offset + each.nbytes for each in entries)
     try:
-        data = read_range(tar, entry.offset, entry.nbytes)
+        data = read_range(tar, start, stop - start)
     except FileNotFoundError:
-        raise DamageError(f"{tar}: missing; {entry.member} cannot be read") from None
+        raise DamageError(f"{tar}: missing; {entries[0].member} cannot be read") from None
+    return {
+        each.field: _check_field(tar, each, data[each.offset - start : each.offset - start + each.nbytes])
+        for each in entries
+    }
+
+
+def _check_field(tar: Path, entry: Entry, data: bytes) -> bytes:
     if len(data) != entry.nbytes:
         raise DamageError(f"{tar}: {entry.member} is cut short: {len(data)} of {entry.nbytes} bytes")
     if google_crc32c.value(data) != entry.crc32c:

@@ -3,13 +3,11 @@
 It can also copy a dataset into the same shards under another ledger, which keeps fewer clips.
 
 The bytes of every member are copied unchanged, and checked against their crc32c. Only ``meta.json`` gets the sample's
-caption and, for training, its person. The new dataset is built beside its final place and moved there when it is complete.
-An interrupted repack therefore leaves no dataset, and can be run again.
+caption and, for training, its person. An interrupted repack leaves no dataset, and can be run again.
 """
 
-import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -18,31 +16,35 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._contents.carrying import Derivation
 from faceloom.shards._contents.kinds import KINDS
+from faceloom.shards._contents.new_dataset import building, refuse_existing
 from faceloom.shards._contents.presence import take_inventory
 from faceloom.shards._contents.table import IN_META, SampleTable
-from faceloom.shards._format.captions import COLUMNS, Caption, write_captions
+from faceloom.shards._format.captions import CAPTIONS, COLUMNS
 from faceloom.shards._format.card import update_card
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._format.storage import make_folder, move_folder, parquet_source
-from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
-from faceloom.shards._format.tracks import track_of, without_stretches
+from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.storage import make_folder
+from faceloom.shards._format.stored_layer import StoredLayer
+from faceloom.shards._format.tracks import track_of
 from faceloom.shards._matching.sides import sides_of
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import selection_of
 from faceloom.shards._selecting.traits import read_traits
-from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.index import DamageError
-from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
 from faceloom.shards.relations import read_relations, related
 from faceloom.shards.schema import BASE_LAYER
@@ -110,6 +112,8 @@ def repack(
     dataset, out = find_dataset(dataset), location(out)
     if scope not in ("not_dropped", "training"):
         raise UserError(f"--scope {scope}: give not_dropped or training; a repack never has dropped samples")
+    if hold_out_people is not None and not out.name:
+        raise UserError(f"the held-out people go beside --out, so give a folder below {out}")
     selection = selection_of(max_per_person, max_per_source, take, seed)
     record, layers = open_source(dataset, out)
     table, held_out = SampleTable(dataset, record), None
@@ -117,8 +121,8 @@ def repack(
     origin: dict[str, Any] = {"base": record.checksum, "samples_per_shard": samples_per_shard}
     origin |= {"shuffle": shuffle, "where": where} | ({"scope": scope} if scope == "training" else {})
     before = {name: record.config[name] for name in ("repacked_from",) if name in record.config}
-    with ExitStack() as building:
-        unfinished = {out: building.enter_context(_built(dataset, out))}
+    with ExitStack() as held_open:
+        unfinished = {out: held_open.enter_context(building(dataset, out))}
         loaded = _load_ledgers(dataset, record, layers)
         order, of_review = _within_scope(table, loaded[0], _select(table, loaded[0], where), scope)
         if selection is not None:
@@ -131,8 +135,8 @@ def repack(
         chosen = {out: order}
         if hold_out_people is not None:
             beside = out.with_name(f"{out.name}-held-out")
-            _refuse_existing(beside)
-            unfinished[beside] = building.enter_context(_built(dataset, beside))
+            refuse_existing(beside)
+            unfinished[beside] = held_open.enter_context(building(dataset, beside))
             origin["hold_out_people"] = hold_out_people
             held, groups, doubts = _held_out(loaded[0], order, hold_out_people, shuffle or 0)
             notes += doubts
@@ -150,7 +154,8 @@ def repack(
                 "licences": _licences(record, loaded[0], parts),
                 "manifest": manifest,
             }
-            _write(table, unfinished[path], record.model_copy(update=update), [(layer, parts) for layer in loaded])
+            new, copied = unfinished[path], [(layer, parts) for layer in loaded]
+            new.record = _write(table, new.folder, record.model_copy(update=update), copied)
     samples = len(chosen[out])
     made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
     if note := SampleTable(out).training_note():
@@ -192,9 +197,10 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
     """
     dataset, out = location(dataset), location(out)
     record, layers = open_source(dataset, out)
-    with _built(dataset, out) as unfinished:
+    with building(dataset, out) as unfinished:
         _, *others = _load_ledgers(dataset, record, layers)
-        rows, part = _read_base_ledger(dataset, record)
+        stored = KeyedLayer.read(dataset, record)
+        rows, part = stored.rows, stored.part
         if not ledger["clip_id"].combine_chunks().equals(rows["clip_id"].combine_chunks()):
             raise ValueError("the new ledger does not have the same clips in the same order")
         was_kept, kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
@@ -207,7 +213,7 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
         origin = {"base": record.checksum} | before
         rewritten = record.model_copy(update={"config": {**config, "redecided_from": origin}})
         written = [(base, of_base), *((layer, of_layers) for layer in others)]
-        _write(SampleTable(dataset, record), unfinished, rewritten, written, whole=True)
+        unfinished.record = _write(SampleTable(dataset, record), unfinished.folder, rewritten, written, whole=True)
     return _repacked(int(np.count_nonzero(kept)), len(of_base), (base, *others), layers)
 
 
@@ -218,33 +224,8 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     """
     dataset, out = location(dataset), location(out)
     record = DatasetRecord.load_complete(dataset)
-    _refuse_existing(out)
+    refuse_existing(out)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
-
-
-def _refuse_existing(out: Path) -> None:
-    if out.exists() and (not out.is_dir() or any(out.iterdir())):
-        raise UserError(f"{out} already exists; choose another folder with --out, or delete it")
-
-
-@contextmanager
-def _built(dataset: Path, out: Path) -> Iterator[Path]:
-    """A folder to build a dataset in. At the end it becomes ``out``; if the block fails, it is deleted."""
-    out = out.absolute()
-    unfinished = out.with_name(f".{out.name}.faceloom-repack")
-    try:
-        if unfinished.exists():
-            shutil.rmtree(unfinished)
-        try:
-            yield unfinished
-            move_folder(unfinished, out)
-        except BaseException:
-            shutil.rmtree(unfinished, ignore_errors=True)
-            raise
-    except DamageError as error:
-        raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {dataset}") from None
-    except OSError as error:
-        raise UserError(f"cannot write {out}: {error.strerror}; choose another --out, or free some space") from None
 
 
 def _repacked(samples: int, shards: int, written: Sequence["StoredLayer"], layers: Sequence[LayerRecord]) -> Repacked:
@@ -259,37 +240,15 @@ def _repacked(samples: int, shards: int, written: Sequence["StoredLayer"], layer
     )
 
 
-def _read_base_ledger(root: Path, record: DatasetRecord) -> tuple[pa.Table, npt.NDArray[np.int64]]:
-    return _read_ledger([ledger_path(root, part) for part in range(record.manifest.blocks)], record.ledger)
-
-
 def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecord]) -> list[StoredLayer]:
     """The base and those layers that are complete. In each of them, row n is kept clip n of the dataset."""
-    rows, part = _read_base_ledger(root, record)
-    kept = pc.equal(rows["outcome"], "kept").to_numpy()
-    base = StoredLayer(root, BASE_LAYER, record, "kept", without_stretches(rows.filter(pa.array(kept))), part[kept])
-    found = [base]
-    for layer in layers:
-        if not layer.complete:
-            continue
-        fragments = [layer_ledger_path(root, layer.layer, number) for number in range(record.manifest.blocks)]
-        rows, part = _read_ledger(fragments, layer.ledger)
-        if rows["clip_id"].to_pylist() != base.rows["clip_id"].to_pylist() or not np.array_equal(part, base.part):
-            raise DamageError(f"{fragments[0].parent}: does not list the kept clips of the base in the same order")
-        found.append(StoredLayer(root, layer.layer, layer, "encoded", rows, part))
-    return found
-
-
-def _read_ledger(fragments: Sequence[Path], sha256: Sequence[str]) -> tuple[pa.Table, npt.NDArray[np.int64]]:
-    """All rows, and the part that each comes from."""
-    tables = []
-    for path, listed in zip(fragments, sha256, strict=True):
-        check_sha256(path, listed)
-        tables.append(pq.read_table(parquet_source(path)))
-    if not tables:
-        raise UserError("this dataset has no clips")
-    rows = pa.concat_tables(tables, promote_options="default")  # a dataset may have grown under a later version
-    return rows, np.repeat(np.arange(len(tables)), [len(table) for table in tables])
+    base = KeyedLayer.read(root, record, only_done=True)
+    others = [KeyedLayer.read(root, layer) for layer in layers if layer.complete]
+    for layer in others:
+        if not layer.rows["clip_id"].equals(base.rows["clip_id"]) or not np.array_equal(layer.part, base.part):
+            folder = root / LAYERS_FOLDER / layer.name
+            raise DamageError(f"{folder}: does not list the kept clips of the base in the same order")
+    return [base, *others]
 
 
 def _select(table: SampleTable, base: StoredLayer, where: str | None) -> npt.NDArray[np.int64]:
@@ -356,39 +315,40 @@ def _write(
     record: DatasetRecord,
     layers: Sequence[tuple[StoredLayer, Sequence[npt.NDArray[np.int64]]]],
     whole: bool = False,
-) -> None:
-    """Write the new dataset, with ``dataset.json`` last.
+) -> DatasetRecord:
+    """Write all of the new dataset but ``dataset.json``, and return that record.
 
     ``layers`` has the numbers of the rows in each part of each layer, with the base first. They may be the ``whole`` ledger.
     """
-
-    def write_layer(layer: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], run: str) -> dict[str, Any]:
-        written = []
-        for part, numbers in enumerate(parts):
-            rows = labels.take(pa.array(base.with_sample(numbers))).to_pylist() if layer is base else []
-            captions = {row["clip_id"]: Caption(row["caption"], row["caption_from"]) for row in rows if row["caption"]}
-            meta = {row.pop("clip_id"): row for row in rows} if record._has_labels else {}
-            written.append(layer.write_part(out, part, numbers, run, captions, meta))
-            if captions:
-                write_captions(out, part, captions)
-        return {"shards": tuple(file for file, _ in written), "ledger": tuple(sha256 for _, sha256 in written)}
-
     make_folder(out)
     (base, base_parts), *others = layers
-    labels = table.read(["clip_id", *(IN_META if record._has_labels else COLUMNS)], "stored")
-    labels = labels.take(pc.index_in(base.rows["clip_id"], labels["clip_id"])).combine_chunks()
-    written = record.model_copy(update=write_layer(base, base_parts, record.config_fingerprint) | {"continues": ()})
+    labels = _read_labels(table, base, base_parts, IN_META if record._has_labels else COLUMNS)
+    listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=record._has_labels)
+    written = record.model_copy(update=listed | {"continues": ()})
     for layer, parts in others:
         assert isinstance(layer.record, LayerRecord)
         of_new_base = layer.record.model_copy(update={"base": written.checksum})
-        of_new_base.model_copy(update=write_layer(layer, parts, of_new_base.run)).save(out)
+        of_new_base.model_copy(update=copy_parts(layer, out, parts, of_new_base.run, [()] * len(parts))).save(out)
     made = Derivation(base.root, table.record, out, written, _keys(base, base_parts), whole, not record._has_labels)
     for kind in KINDS:
         if callable(kind.repack):
             kind.repack(made)
     take_inventory(out)
+    Catalogue(out, written).update([LEDGER, PLACES, CAPTIONS])
     update_card(out, written)
-    written.save(out)
+    return written
+
+
+def _read_labels(
+    table: SampleTable, base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]], columns: Sequence[str]
+) -> Iterator[list[dict[str, Any]]]:
+    """For each of ``parts``, these ``columns`` of its samples."""
+    labels = table.read(["clip_id", *columns], "stored")
+    places = pc.index_in(base.rows["clip_id"], labels["clip_id"]).fill_null(-1).to_numpy()
+    places = np.where(pc.equal(base.rows["outcome"], base.done).to_numpy(), places, -1)
+    for numbers in parts:
+        # Row by row, because ``take`` would first copy all captions into one array.
+        yield [labels.slice(place, 1).to_pylist()[0] for place in places[numbers].tolist() if place >= 0]
 
 
 def _keys(base: StoredLayer, parts: Sequence[npt.NDArray[np.int64]]) -> list[pa.Table]:

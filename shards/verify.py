@@ -10,8 +10,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
@@ -19,9 +21,15 @@ from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.presence import find_lost
 from faceloom.shards._format.analysis_check import check_analysis
 from faceloom.shards._format.card import SHARDS_CARD_NAME
+from faceloom.shards._format.catalogue_files import check_catalogue
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import LostFile
-from faceloom.shards._format.storage import is_temporary, parquet_source, read_bytes
+from faceloom.shards._format.spreading import map_large
+from faceloom.shards._format.storage import (
+    is_temporary,
+    map_parts,
+    read_bytes,
+)
 from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
@@ -67,23 +75,9 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
         problems.append(Problem(RECORD_NAME, None, message))
     for layer in (base, *layers):
         problems += layer.check_record(manifest.blocks)
-    for part in range(manifest.blocks):
-        fragment, found = base.check_part(part)
+    parts, nbytes = range(manifest.blocks), sum(file.bytes for layer in (base, *layers) for file in layer.record.shards)
+    for found in map_large([dataset_dir], partial(_check_part, record, base, layers), parts, len(parts), nbytes):
         problems += found
-        rows = manifest.block_rows(part)
-        counted = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
-        if fragment and counted != rows:
-            message = f"has {counted} clips of the manifest, but its block has {rows}"
-            problems.append(Problem(base.fragment_file(part), None, message))
-        if fragment and not record.repacked and fragment.strayed:
-            message = f"the row of {fragment.strayed}, a further window, does not follow the row of its clip"
-            problems.append(Problem(base.fragment_file(part), None, message))
-        for layer in layers:
-            outcomes, found = layer.check_part(part)
-            problems += found
-            if fragment and outcomes and outcomes.clips != fragment.done:
-                message = _difference(outcomes.clips, fragment.done, "the kept clips of the base")
-                problems.append(Problem(layer.fragment_file(part), None, message))
     # A run that adds clips may have written some of their blocks.
     blocks = manifest.blocks
     try:
@@ -91,7 +85,27 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     except UserError as error:
         problems.append(Problem(NEXT_RECORD_NAME, None, str(error)))
     problems += [*check_analysis(dataset_dir, record, base.remedy), *_check_beside(dataset_dir, record)]
-    return [*problems, *_check_strays(dataset_dir, blocks, base, layers)]
+    return [*problems, *check_catalogue(dataset_dir, nbytes), *_check_strays(dataset_dir, blocks, base, layers)]
+
+
+def _check_part(record: DatasetRecord, base: "_Layer", layers: Sequence["_Layer"], part: int) -> list[Problem]:
+    """The problems of one part in all layers. This may run on any node."""
+    fragment, problems = base.check_part(part)
+    rows = record.manifest.block_rows(part)
+    counted = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
+    if fragment and counted != rows:
+        message = f"has {counted} clips of the manifest, but its block has {rows}"
+        problems.append(Problem(base.fragment_file(part), None, message))
+    if fragment and not record.repacked and fragment.strayed:
+        message = f"the row of {fragment.strayed}, a further window, does not follow the row of its clip"
+        problems.append(Problem(base.fragment_file(part), None, message))
+    for layer in layers:
+        outcomes, found = layer.check_part(part)
+        problems += found
+        if fragment and outcomes and outcomes.clips != fragment.done:
+            message = _difference(outcomes.clips, fragment.done, "the kept clips of the base")
+            problems.append(Problem(layer.fragment_file(part), None, message))
+    return problems
 
 
 @dataclass(frozen=True)
@@ -152,10 +166,15 @@ class _Layer:
         known = {self.fragment(part) for part in range(blocks)}
         parts = {file.part for file in self.record.shards}
         if not self.record.complete:
-            parts |= {part for part in range(blocks) if _exists(self.fragment(part))}
+            parts |= {
+                part for part, there in enumerate(map_parts(self.root, self._has_fragment, range(blocks))) if there
+            }
         for part in parts:
             known |= {tar_path(self.root, part, self.name), index_path(self.root, part, self.name)}
         return known
+
+    def _has_fragment(self, part: int) -> bool:
+        return _exists(self.fragment(part))
 
     def check_record(self, blocks: int) -> Iterator[Problem]:
         """A finished record lists the tar of every part exactly once, and every ledger fragment."""
@@ -178,7 +197,7 @@ class _Layer:
         """The ledger fragment of a part (``None`` if it cannot be read), and all problems of fragment, tar and index."""
         fragment, problems = self._read_fragment(part)
         files = [file for file in self.record.shards if (file.layer, file.part) == (self.name, part)]
-        if not files and not self.record.complete and _exists(self.fragment(part)):
+        if not files and not self.record.complete and self._has_fragment(part):
             # A run lists its shards when it ends. Until then, a part is committed by its fragment.
             try:
                 files = [read_layer_file(self.root, part, self.name)]
@@ -201,9 +220,10 @@ class _Layer:
         problems = []
         listed = self.record.ledger
         try:
-            if part < len(listed) and hashlib.sha256(read_bytes(path)).hexdigest() != listed[part]:
+            data = read_bytes(path)
+            if part < len(listed) and hashlib.sha256(data).hexdigest() != listed[part]:
                 problems.append(Problem(file, None, f"altered since the run ended: sha256 differs from {self.file}"))
-            with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as parquet:
+            with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as parquet:
                 table = parquet.read()  # all columns, to check the checksum of every page
                 stated = int(parquet.schema_arrow.metadata[b"rows"])
             columns = (table.column(name).to_pylist() for name in ("clip_id", "outcome", "shard_sample"))

@@ -5,8 +5,9 @@ from typing import Annotated
 
 import typer
 
+from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, DatasetFolder
+from faceloom.cli.options import AsJson, DatasetFolder, RayAddress
 from faceloom.errors import CheckFailed
 from faceloom.host._plural import counted
 
@@ -40,6 +41,7 @@ def verify(
             "of training returns.",
         ),
     ] = None,
+    address: RayAddress = None,
 ) -> None:
     """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference."""
     from faceloom.shards._format.analysis import analysed_parts
@@ -48,7 +50,8 @@ def verify(
     if forget:
         _forget(dataset, forget)
         return
-    problems = problems_of(dataset)
+    with spreading("verifying", address):
+        problems = problems_of(dataset)
     if as_json:
         print_json([vars(problem) for problem in problems])
     else:

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
+from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import note_idle, print_json, text_console
 from faceloom.cli.options import (
     TRAINERS,
@@ -14,7 +15,6 @@ from faceloom.cli.options import (
     Framing,
     MaxPerPerson,
     MaxPerSource,
-    NewDataset,
     OtherVoices,
     Pairs,
     RayAddress,
@@ -132,7 +132,10 @@ def shards_composition(
 )
 def shards_repack(
     dataset: DatasetFolder,
-    out: NewDataset,
+    out: Annotated[
+        Path,
+        typer.Option(metavar="NEW", parser=location, help="Folder or URL for the new dataset. Must not exist yet."),
+    ],
     samples_per_shard: Annotated[
         int, typer.Option(min=1, help="Samples in each shard; the last one may have fewer.")
     ] = 256,
@@ -163,23 +166,25 @@ def shards_repack(
             "and person in meta.json, and no embeddings.",
         ),
     ] = "not_dropped",
+    address: RayAddress = None,
 ) -> None:
     """Copy a dataset with its complete layers into shards of equal size, checking every byte."""
     from faceloom.shards.repack import repack
 
-    made = repack(
-        dataset,
-        out,
-        samples_per_shard,
-        shuffle,
-        where,
-        hold_out_people,
-        max_per_person=max_per_person,
-        max_per_source=max_per_source,
-        take=take,
-        seed=seed,
-        scope=scope,
-    )
+    with spreading("repacking", address):
+        made = repack(
+            dataset,
+            out,
+            samples_per_shard,
+            shuffle,
+            where,
+            hold_out_people,
+            max_per_person=max_per_person,
+            max_per_source=max_per_source,
+            take=take,
+            seed=seed,
+            scope=scope,
+        )
     for name in made.left_out:
         typer.echo(f"left out: layer {name}, which is not complete", err=True)
     typer.echo(

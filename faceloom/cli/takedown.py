@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, PlanOnly, locate_dataset
+from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
 from faceloom.host._plural import counted
 from faceloom.storage.location import is_remote
 
@@ -76,6 +77,7 @@ def takedown(
             help="Remove the person of this sample from its shot only. Repeatable. --source NAME --plan lists the tracks.",
         ),
     ] = None,
+    address: RayAddress = None,
 ) -> None:
     """Remove all clips and samples of a source, person, track or licence, and keep them out of later runs.
 
@@ -90,7 +92,7 @@ def takedown(
     console = text_console()
     receipts: dict[Path, str] = {}
     cleared: list[str] = []
-    with ExitStack() as held:
+    with spreading("searching" if plan else "taking down", address), ExitStack() as held:
         if not plan:
             held.enter_context(reserved(datasets))
         beside = {root: Beside.of(root) for root in datasets}

@@ -13,6 +13,7 @@ from faceloom.shards._format.captions import captions_file, find_captions
 from faceloom.shards._format.decisions import DECISIONS_NAME, is_cut_off, read_decisions
 from faceloom.shards._format.inventory import LostFile, find_bytes
 from faceloom.shards._format.measures import check_measures
+from faceloom.shards._format.spreading import map_small
 from faceloom.shards._format.storage import parquet_source, part_tables
 from faceloom.shards._format.tar_check import Problem
 from faceloom.shards.dataset import DatasetRecord
@@ -45,11 +46,15 @@ def read_whole_decisions(root: Path) -> None:
 
 def check_captions(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
     """Read the captions of each part."""
-    for part in range(record.manifest.blocks):
+
+    def check(part: int) -> Problem | None:
         try:
             find_captions(root, part)
         except UserError as error:
-            yield Problem(captions_file(part), None, str(error))
+            return Problem(captions_file(part), None, str(error))
+        return None
+
+    return filter(None, map_small(root, check, range(record.manifest.blocks)))
 
 
 def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterator[Problem]:
@@ -59,12 +64,16 @@ def check_added_columns(root: Path, _name: str, record: DatasetRecord) -> Iterat
 
 def check_tables(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:
     """Read every page of the tables in the folder ``name``."""
-    for path in part_tables(root / name):
+
+    def check(path: Path) -> Problem | None:
         try:
             with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
                 file.read()
         except (pa.ArrowException, OSError, ValueError) as error:
-            yield Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL}")
+            return Problem(f"{name}/{path.name}", None, f"cannot be read ({error}); {_OPTIONAL}")
+        return None
+
+    return filter(None, map_small(root, check, part_tables(root / name)))
 
 
 def check_array(root: Path, name: str, _record: DatasetRecord) -> Iterator[Problem]:

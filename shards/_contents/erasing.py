@@ -1,7 +1,7 @@
 """How a takedown removes clips from the files beside the ledger. Each function prepares the files of the kind ``name``."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -12,14 +12,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.shards._format.catalogue import remove_volumes
+from faceloom.shards._format.catalogue_files import erase_blocks
 from faceloom.shards._format.decisions import Decision, write_decisions
 from faceloom.shards._format.measures import remove_rows
 from faceloom.shards._format.people import read_people, with_columns, write_people
 from faceloom.shards._format.relations import read_relations_table
+from faceloom.shards._format.spreading import map_small
 from faceloom.shards._format.storage import (
     make_folder,
-    parquet_sources,
+    parquet_source,
     part_tables,
     remove_temporaries,
     write_atomic,
@@ -44,6 +45,10 @@ class Loss:
     after: str
     people: pa.Table
     decisions: Sequence[Decision] | None
+    parts: set[int]
+    """The parts in which anything changes, if only the analysis."""
+    trusted_parts: Callable[[str], set[int]]
+    """For a folder, the parts whose tables have only their own clips."""
 
     @cached_property
     def gone(self) -> pa.Array:
@@ -90,26 +95,29 @@ def erase_decisions(loss: Loss, _name: str) -> None:
         write_decisions(loss.prepared, loss.decisions)
 
 
-def erase_measures(loss: Loss, _name: str) -> None:
+def erase_measures(loss: Loss, name: str) -> None:
     """Their records get the new checksums."""
-    remove_rows(loss.root, loss.prepared, loss.gone)
+    remove_rows(loss.root, loss.prepared, loss.gone, loss.trusted_parts(name) - loss.parts)
 
 
 def erase_catalogue(loss: Loss, _name: str) -> None:
-    """Its volumes are deleted at once, because readers do without them."""
-    remove_volumes(loss.root, loss.rows["part"].to_pylist())
+    """It changes at once, because readers do without it."""
+    erase_blocks(loss.root, loss.parts)
 
 
 def erase_rows(loss: Loss, name: str) -> None:
     """For a folder of tables, one for each part. Tables without a ``clip_id`` stay as they are."""
-    if tables := part_tables(loss.root / name):
+    if tables := part_tables(loss.root / name, but=loss.trusted_parts(name) - loss.parts):
         remove_temporaries(loss.root / name)
-    for path, source in parquet_sources(tables):
-        table = read_suspect_table(path, source)
+
+    def erase(path: Path) -> None:
+        table = read_suspect_table(path, parquet_source(path))
         if "clip_id" in table.column_names:
             gone = pc.is_in(table["clip_id"].cast(pa.string()), loss.with_tracks)
             if pc.any(gone).as_py():
                 write_table(loss.prepared / name / path.name, table.filter(pc.invert(gone)))
+
+    list(map_small(loss.root, erase, tables))
 
 
 def erase_telemetry(loss: Loss, name: str) -> None:

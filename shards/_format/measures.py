@@ -6,7 +6,7 @@ declares the columns, and lists the parts when all are written. It holds no code
 
 import hashlib
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -24,12 +24,14 @@ from faceloom.shards._format.catalogue import Catalogue, Extract, Run, may_have_
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import Record, SealedRecord
+from faceloom.shards._format.spreading import map_small
 from faceloom.shards._format.storage import (
     file_names,
     make_folder,
     map_parts,
     parquet_source,
     parquet_sources,
+    part_tables,
     read_bytes,
     remove_temporaries,
     write_table,
@@ -247,14 +249,18 @@ def write_parts(
     return record.seal(root, base)
 
 
-def remove_rows(root: Path, into: Path, gone: pa.Array) -> None:
-    """Write the files of ``root`` that change without the clips ``gone`` below ``into``, under the same names."""
+def remove_rows(root: Path, into: Path, gone: pa.Array, others: Container[int] = ()) -> None:
+    """Write the files of ``root`` that change without the clips ``gone`` below ``into``, under the same names.
+
+    ``others`` are parts of the ledger without such a clip.
+    """
     for name in sorted(file_names(root / MEASURES_FOLDER)):
         folder, record = root / MEASURES_FOLDER / name, find_measure(root, name)
         remove_temporaries(folder)
-        listed = {record.path(root, part).name: part for part in range(len(record.parts))} if record else {}
+        listed = {f"{part_name(part)}.parquet": part for part in range(len(record.parts))} if record else {}
         parts = list(record.parts) if record else []
-        for path, source in parquet_sources([folder / file for file in _part_names(folder)]):
+        follows_ledger = record is not None and record.complete and record.is_of(DatasetRecord.load(root))
+        for path, source in parquet_sources(part_tables(folder, but=others if follows_ledger else ())):
             try:
                 table = pq.read_table(source)
             except (pa.ArrowException, OSError) as error:
@@ -285,12 +291,13 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
         if why := record.shortfall(base):
             yield Problem(f"{file}/{RECORD_NAME}", None, why)
         there = file_names(folder) - {RECORD_NAME}
-        for part in range(len(record.parts) if record.complete else base.manifest.blocks):
-            path = record.path(root, part)
-            if (record.complete or path.name in there) and (fault := _fault(root, record, part)):
-                yield Problem(f"{file}/{path.name}", None, fault)
-            there.discard(path.name)
-        for stray in sorted(there):
+        count = len(record.parts) if record.complete else base.manifest.blocks
+        names = [f"{part_name(part)}.parquet" for part in range(count)]
+        parts = [part for part in range(count) if record.complete or names[part] in there]
+        for part, fault in zip(parts, map_small(root, partial(_fault, root, record), parts), strict=True):
+            if fault:
+                yield Problem(f"{file}/{names[part]}", None, fault)
+        for stray in sorted(there.difference(names)):
             yield Problem(f"{file}/{stray}", None, f"unexpected file: {RECORD_NAME} does not list it; delete it")
 
 

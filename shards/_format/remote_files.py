@@ -4,9 +4,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
+from threading import Semaphore
 from typing import Any
 
 from faceloom.storage import transfers
+
+_ON_DISK = Semaphore(4)
+"""Limits the copies in the scratch folder, each of which may be a tar."""
 
 
 def list_entries(folder: Path) -> dict[str, dict[str, Any]]:
@@ -66,8 +70,9 @@ def copy_file(path: Path, target: Path) -> None:
             pass  # not every server can copy, and a copy may need further permissions
     local = transfers.current().scratch.file(path.suffix)
     try:
-        transfers.download(path, local)
-        transfers.upload(local, target)
+        with _ON_DISK:
+            transfers.download(path, local)
+            transfers.upload(local, target)
     finally:
         local.unlink(missing_ok=True)
 

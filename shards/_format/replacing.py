@@ -5,10 +5,11 @@ write: from now on they count. They are moved to their places, the new ``dataset
 interrupted, whoever opens the dataset next goes on with it, as databases do with their journals.
 """
 
+from itertools import groupby
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import files_below, make_folder, move_file, remove_folder
+from faceloom.shards._format.storage import files_below, make_folder, map_parts, move_file, remove_folder
 
 NEXT_FOLDER = "next"
 
@@ -30,11 +31,16 @@ def put_in_place(root: Path, last: str) -> None:
     """
     prepared = root / NEXT_FOLDER
     files = sorted(files_below(prepared), key=lambda path: (path == prepared / last, str(path)))
+    steps = [path.parts[len(prepared.parts) :] for path in files]
+
+    def move(number: int) -> None:
+        make_folder((target := root.joinpath(*steps[number])).parent)
+        move_file(files[number], target)
+
     try:
-        for path in files:
-            target = root.joinpath(*path.parts[len(prepared.parts) :])
-            make_folder(target.parent)
-            move_file(path, target)
+        # One folder after the other, so that a receipt is younger than the analysis and captions that it lists.
+        for _, numbers in groupby(range(len(files)), lambda number: steps[number][0]):
+            map_parts(root, move, numbers)
     except Exception as error:  # every fsspec backend has its own exceptions
         raise UserError(
             f"files of {root} were being replaced when that was interrupted, and cannot be put in place: {error}; run "

@@ -11,10 +11,11 @@ import os
 import re
 import secrets
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import copy_context
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
@@ -131,9 +132,9 @@ def part_numbers(folder: Path) -> list[int]:
     return sorted(int(found[1]) for name in file_names(folder) if (found := _PART.fullmatch(name)))
 
 
-def part_tables(folder: Path) -> list[Path]:
-    """The files ``part-NNNNN.parquet`` in ``folder``, by number, from one listing."""
-    names = filter(_PART.fullmatch, file_names(folder))
+def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
+    """The files ``part-NNNNN.parquet`` in ``folder``, ``but`` for some parts, by number, from one listing."""
+    names = (name for name in file_names(folder) if (found := _PART.fullmatch(name)) and int(found[1]) not in but)
     return [folder / name for name in sorted(names, key=lambda name: (len(name), name))]
 
 
@@ -150,6 +151,23 @@ def file_sizes(folder: Path) -> dict[str, int]:
     if not is_remote(folder):
         return {path.name: path.stat().st_size for path in folder.iterdir()} if folder.is_dir() else {}
     return {name: entry["size"] for name, entry in list_entries(folder).items() if entry["type"] == "file"}
+
+
+def change_times(folder: Path) -> dict[str, float]:
+    """When each entry of a folder was last written or put there, by the storage's clock; 0 if that is not known.
+
+    Copying and restoring can keep the time of modification, but not this time.
+    """
+    times = {}
+    if is_remote(folder):
+        for name, entry in list_entries(folder).items():
+            time = entry.get("mtime") or entry.get("last_modified")
+            times[name] = time.timestamp() if isinstance(time, datetime) else 0.0
+        return times
+    for name in file_names(folder):
+        with suppress(FileNotFoundError):
+            times[name] = (folder / name).lstat().st_ctime
+    return times
 
 
 def make_folder(folder: Path) -> None:

@@ -4,7 +4,7 @@ import hashlib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from types import MappingProxyType
 
@@ -12,12 +12,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 
 from faceloom.shards._format.captions import Caption, with_caption, with_labels
-from faceloom.shards._format.storage import read_bytes, write_table
+from faceloom.shards._format.storage import map_parts, read_bytes, write_table
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger_path, tar_path
-from faceloom.shards.index import DamageError, Entry, read_field, read_index
+from faceloom.shards.index import DamageError, Entry, _parse_index, _read_fields
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER
 
@@ -78,38 +79,51 @@ class StoredLayer:
         captions: Mapping[str, Caption],
         labels: Mapping[str, Mapping[str, object]],
     ) -> Iterator[tuple[str, dict[str, bytes]]]:
-        # Indexes are read one after the other: a shuffled part can have samples from as many parts as it has samples.
         keys = self.rows["clip_id"].take(pa.array(numbers)).to_pylist()
         parts = self.part[numbers].tolist()
         entries: dict[str, list[Entry]] = defaultdict(list)
-        wanted = set(keys)
-        for part in sorted(set(parts)):
-            for entry in self._read_index(part):
-                if entry.key in wanted:
-                    entries[entry.key].append(entry)
+        for found in map_parts(self.root, partial(self._read_entries, set(keys)), sorted(set(parts))):
+            for entry in found:
+                entries[entry.key].append(entry)
         for key, part in zip(keys, parts, strict=True):
             tar = tar_path(self.root, part, self.name)
             if not entries[key]:
                 raise DamageError(f"{tar} does not contain {key}, although the ledger says so")
-            fields = {entry.field: read_field(tar, entry) for entry in entries[key]}
+            fields = _read_fields(tar, entries[key])
             if key in captions:
                 fields["meta.json"] = with_caption(fields["meta.json"], captions[key])
             if key in labels:
                 fields["meta.json"] = with_labels(fields["meta.json"], labels[key])
             yield key, fields
 
-    def _read_index(self, part: int) -> Sequence[Entry]:
+    def _read_entries(self, keys: set[str], part: int) -> Sequence[Entry]:
         path = index_path(self.root, part, self.name)
-        if self.record.complete:  # until then, no digests are listed
-            check_sha256(path, self._files[part].index_sha256)
-        return read_index(path).entries
+        listed = self._files[part].index_sha256 if self.record.complete else None  # until then, no digests are listed
+        return _parse_index(path, _read_listed(path, listed), keys).entries
+
+
+def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pq.ParquetFile:
+    """A ledger fragment of the base or a layer. Raises :class:`DamageError` unless it is the one that ``record`` lists."""
+    path = layer_ledger_path(root, record.layer, part) if isinstance(record, LayerRecord) else ledger_path(root, part)
+    data = _read_listed(path, record.ledger[part] if record.complete else None)
+    return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False)
+
+
+def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pa.Table:
+    """The rows of :func:`open_fragment`."""
+    return open_fragment(root, record, part).read(use_threads=False)
 
 
 def check_sha256(path: Path, listed: str) -> None:
     """Raise :class:`DamageError` unless the file is there and is the one that the dataset lists."""
+    _read_listed(path, listed)
+
+
+def _read_listed(path: Path, listed: str | None) -> bytes:
     try:
-        found = hashlib.sha256(read_bytes(path)).hexdigest()
+        data = read_bytes(path)
     except OSError as error:
         raise DamageError(f"{path}: {error.strerror}") from None
-    if found != listed:
+    if listed is not None and hashlib.sha256(data).hexdigest() != listed:
         raise DamageError(f"{path}: its sha256 differs from the one that the dataset lists")
+    return data

@@ -15,7 +15,7 @@ import google_crc32c
 from faceloom.shards._format import ustar
 from faceloom.shards._format.storage import read_bytes
 from faceloom.shards.dataset import LayerFile, index_path, tar_path
-from faceloom.shards.index import DamageError, Entry, LayerIndex, read_index
+from faceloom.shards.index import DamageError, Entry, LayerIndex, _parse_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, decode_field, stored_fields
 
 _CHUNK = 1 << 20
@@ -45,10 +45,10 @@ def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ..
         problems.append(Problem(record, None, f"lists {listed.file!r} instead of {tar_file}"))
     index: LayerIndex | None = None
     try:
-        if hashlib.sha256(read_bytes(path)).hexdigest() != listed.index_sha256:
+        if hashlib.sha256(data := read_bytes(path)).hexdigest() != listed.index_sha256:
             problems.append(Problem(index_file, None, f"damaged index: sha256 differs from {record}"))
         else:
-            index = read_index(path)
+            index = _parse_index(path, data)
             # An index that contradicts itself cannot determine the bytes of the tar.
             contradictions = list(_check_index(index_file, index, listed, record))
             problems += contradictions

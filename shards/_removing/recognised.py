@@ -11,9 +11,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.analysis import AnalysisError, analysed_parts, read_record, read_table
+from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import read_decisions
-from faceloom.shards._format.people import EMBEDDINGS_TABLE, SCHEMA, lane_names, read_people
+from faceloom.shards._format.people import SCHEMA, lane_names, read_people
+from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import KeptOut, key_of
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards._format.tracks import TAKEN_DOWN, is_within
@@ -97,7 +98,8 @@ def rows_of(root: Path, lanes: Collection[Lane]) -> set[str]:
 def _without_samples(root: Path, lanes: Collection[Lane]) -> Iterator[str]:
     """Windows of ``lanes`` that have failed, and clips without a sample in which nobody else is seen."""
     bare, spans = [lane for lane in lanes if lane.track is None], by_clip(lanes)
-    paths = [path for part in sorted({lane.part for lane in bare}) if (path := ledger_path(root, part)).is_file()]
+    parts = {lane.part for lane in bare}.intersection(committed_parts(root) if bare else ())
+    paths = [ledger_path(root, part) for part in sorted(parts)]
     clips = pc.field("clip_id").isin([lane.clip_id for lane in bare])
     for _, fragment in parquet_sources(paths):
         with pq.ParquetFile(fragment) as file:
@@ -118,16 +120,8 @@ def _people_of(root: Path) -> list[pa.Table]:
     if finds_people(record) and not record.repacked and not is_current:
         from faceloom.shards._people.run import people_in  # imports SciPy
 
-        tables.append(people_in(root, {part for part in analysed_parts(root) if _has_embeddings(root, part)}, stored))
+        tables.append(people_in(root, set(analysed_parts(root)), stored))
     return tables
-
-
-def _has_embeddings(root: Path, part: int) -> bool:
-    try:
-        record = read_record(root, part)
-        return EMBEDDINGS_TABLE in record.tables and bool(read_table(root, EMBEDDINGS_TABLE, part, record))
-    except AnalysisError:  # damage must not stop a takedown, which deletes such a block's analysis
-        return False
 
 
 def _called(people: pa.Table, name: str, before: KeptOut) -> _Flags:

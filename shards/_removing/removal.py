@@ -1,9 +1,10 @@
 """Removes clips from one dataset: from its ledger, its shards, all its layers and whatever else lies beside them."""
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -14,30 +15,33 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.shards._contents.erasing import Loss, erase_rows, read_suspect_table
 from faceloom.shards._contents.kinds import KINDS, find_kind
-from faceloom.shards._format.captions import CAPTIONS_FOLDER
+from faceloom.shards._format.captions import CAPTIONS_FOLDER, captions_file
+from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale
 from faceloom.shards._format.decisions import write_decisions
 from faceloom.shards._format.inventory import forget_files, read_inventory, write_inventory
 from faceloom.shards._format.people import read_people, write_people
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
 from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
 from faceloom.shards._format.reviewed_people import as_found
+from faceloom.shards._format.spreading import count_bytes, map_large, map_small
 from faceloom.shards._format.storage import (
     file_names,
     files_below,
     make_folder,
     parquet_source,
-    parquet_sources,
-    part_tables,
+    part_numbers,
+    remove_files,
     remove_folder,
     remove_temporaries,
     write_table,
 )
-from faceloom.shards._format.stored_layer import StoredLayer, check_sha256
-from faceloom.shards._format.tracks import without_tracks
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, prepare_without, remove_untrusted
 from faceloom.shards._removing.decisions import DecisionsLeft
-from faceloom.shards._removing.lanes import Lane, LostLanes
+from faceloom.shards._removing.lanes import Lane, LostLanes, by_clip
+from faceloom.shards._removing.parts import PartWriter
+from faceloom.shards._removing.survey import Survey
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -50,7 +54,7 @@ from faceloom.shards.dataset import (
     ledger_path,
 )
 from faceloom.shards.index import DamageError
-from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.relations import RELATIONS_NAME, find_relations
 from faceloom.shards.schema import BASE_LAYER
 
@@ -63,27 +67,33 @@ def remove_clips(
     lanes: Sequence[Lane] = (),
     doubtful: Sequence[Lane] = (),
     reviewed: DecisionsLeft | None = None,
+    survey: Survey | None = None,
 ) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
     ``rows`` are whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and any ``track``.
     ``lanes`` go, too; the samples of any that has some must be among ``rows``. :class:`LostLanes` explains ``doubtful``.
     ``analysed`` are further clips that lose their stored analysis. ``reviewed`` is what stays of the reviewers' decisions.
+    With a ``survey``, :func:`remove_strays` has run, and files that it trusts are not searched.
     No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
 
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
-    _remove_uncommitted(root)
+    if survey is None:
+        remove_strays(root, survey := Survey(root, thorough=True))
     with _explained(root):
-        return _Removal(root, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed)
+        return _Removal(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed)
 
 
-def remove_analysed(root: Path, analysed: ByBlock, receipt: Receipt, reviewed: DecisionsLeft | None = None) -> Receipt:
+def remove_analysed(
+    root: Path, analysed: ByBlock, receipt: Receipt, reviewed: DecisionsLeft | None = None, survey: Survey | None = None
+) -> Receipt:
     """Like :func:`remove_clips`, for a dataset that loses only some analysis or decisions. Its record stays as it is."""
     record = DatasetRecord.load(root)
     with _explained(root):
         prepared = _prepare(root)
-        prepare_without(root, prepared, analysed)
+        erase_blocks(root, set(analysed))
+        prepare_without(survey or Survey(root, thorough=True), prepared, analysed)
         if reviewed is not None and reviewed.count:
             write_decisions(prepared, reviewed.decisions)
             if not reviewed.people.equals(before := read_people(root), check_metadata=True):
@@ -127,22 +137,33 @@ def _explained(root: Path) -> Iterator[None]:
         ) from None
 
 
-def remove_strays(root: Path) -> None:
+def remove_strays(root: Path, survey: Survey | None = None) -> None:
     """Delete what belongs to no row of the ledger, and so cannot be told from what is taken down.
 
     Interrupted runs leave such files. Released versions also wrote captions of clips that were taken down meanwhile.
-    An analysis that cannot be trusted goes, too.
+    An analysis that cannot be trusted goes, too. Files that the ``survey`` trusts are not read.
     """
-    _remove_uncommitted(root)
+    survey = survey or Survey(root, thorough=True)
     with _explained(root):
-        remove_untrusted(root)
-    fragments = file_names(root / LEDGER_FOLDER)
-    for path in (path for path in part_tables(root / CAPTIONS_FOLDER) if path.name in fragments):
-        clips = pq.read_table(parquet_source(root / LEDGER_FOLDER / path.name), columns=["clip_id"])["clip_id"]
-        table = read_suspect_table(path, parquet_source(path))
-        left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
-        if len(left) < len(table):
-            write_table(path, left)
+        _remove_uncommitted(root)
+        remove_stale(root, survey.record)
+        if survey.thorough:  # a backup may have brought back a volume from before a takedown
+            erase_blocks(root, survey.rewritten)
+        remove_untrusted(survey)
+        searched = survey.committed - survey.trusted_parts(CAPTIONS_FOLDER)
+        parts = sorted(searched.intersection(part_numbers(root / CAPTIONS_FOLDER)))
+        for part, left in zip(parts, map_small(root, partial(_without_stray_captions, root), parts), strict=True):
+            if left is not None:
+                erase_blocks(root, [part])
+                write_table(root / captions_file(part), left)
+
+
+def _without_stray_captions(root: Path, part: int) -> pa.Table | None:
+    """The captions of the clips that ``part`` has; None if there are no others."""
+    clips = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
+    table = read_suspect_table(path := root / captions_file(part), parquet_source(path))
+    left = table.filter(pc.is_in(table["clip_id"], clips.combine_chunks()))
+    return left if len(left) < len(table) else None
 
 
 def rename_groups(root: Path, gone: Collection[str]) -> None:
@@ -177,32 +198,28 @@ class _Changed:
 class _Removal:
     """The removal of some rows from one dataset."""
 
-    def __init__(self, root: Path, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
-        self._root, self._next = root, _prepare(root)
+    def __init__(self, survey: Survey, rows: pa.Table, lanes: Sequence[Lane], doubtful: Sequence[Lane]) -> None:
+        self._survey, self._root, self._next = survey, survey.root, _prepare(survey.root)
         self._rows, self._lost = rows, LostLanes(rows, lanes, doubtful)
         self._clips = clips_by_block(rows)
         for lane in lanes:
             self._clips.setdefault(lane.part, set()).add(lane.clip_id)
-        self._gone = rows["clip_id"].combine_chunks()
-        self._list = cache(file_names)
+        self._lanes = by_clip(lanes)
+        self._gone: defaultdict[int, list[str]] = defaultdict(list)
+        for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
+            self._gone[part].append(clip)
         self._heirs: dict[int, int] = {}
         """By part: how many clips lose their own row, and stay."""
-        self._record = DatasetRecord.load(root)
-        self._in_work = self._record.in_work(root)
+        self._record = survey.record
+        self._in_work = self._record.in_work(self._root)
         """Differs from the record while clips are being added."""
 
     def carry_out(self, receipt: Receipt, analysed: ByBlock, reviewed: DecisionsLeft | None) -> Receipt:
         record = self._record
-        parts = [part for part in sorted(self._clips) if self._has(ledger_path(self._root, part))]
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
-        base = _Changed()
-        for part in parts:
-            complete = record.complete and part < record.manifest.blocks
-            self._write_part(
-                part, BASE_LAYER, record if complete else record.model_copy(update={"complete": False}), base
-            )
+        changed = self._write_parts(layers)
         update = {
-            **base.of(record),
+            **changed[BASE_LAYER].of(record),
             "manifest": self._summary(record.manifest),
             "licences": self._licences(record),
             # Parts that keep their files, and the layers made of them, are still valid.
@@ -210,46 +227,33 @@ class _Removal:
         }
         new = record.model_copy(update=update)
         for layer in layers:
-            changed = _Changed()
-            for part in parts:
-                if self._has(layer_ledger_path(self._root, layer.layer, part)):
-                    self._write_part(part, layer.layer, layer, changed)
             now = new.checksum if layer.base == record.checksum else layer.base
-            layer.model_copy(update=changed.of(layer) | {"base": now}).save(self._next)
+            layer.model_copy(update=changed[layer.layer].of(layer) | {"base": now}).save(self._next)
         if self._in_work is not record:
             continues = (*self._in_work.continues, new.checksum)
             update = {"manifest": self._summary(self._in_work.manifest), "continues": continues}
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
-        self._write_beside(new, reviewed)
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
-        prepare_without(self._root, self._next, clips, self._lost)
+        self._write_beside(new, reviewed, {*clips, *self._lost.doubtful_parts})
+        prepare_without(self._survey, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
 
-    def _has(self, file: Path) -> bool:
-        """Lists each folder once."""
-        return file.name in self._list(file.parent)
-
-    def _write_part(self, part: int, name: str, record: DatasetRecord | LayerRecord, changed: _Changed) -> None:
-        """Prepare a part of a layer without the removed clips, if it has any: its ledger fragment and, if need be, tar."""
-        path = ledger_path(self._root, part) if name == BASE_LAYER else layer_ledger_path(self._root, name, part)
-        if record.complete:
-            check_sha256(path, record.ledger[part])
-        table = pq.read_table(parquet_source(path))
-        gone = pc.is_in(table["clip_id"], self._gone).to_numpy()
-        if name == BASE_LAYER:
-            table, heirs = without_tracks(table, self._gone, self._lost.spans)
-            self._lost.note(table, heirs)
-            self._heirs[part] = len(heirs)
-        elif not gone.any():
-            return
-        done = "kept" if name == BASE_LAYER else "encoded"
-        layer = StoredLayer(self._root, name, record, done, table, np.full(len(table), part))
-        run = (table.schema.metadata or {}).get(b"run", b"").decode()
-        stay = np.flatnonzero(~gone)
-        if (pc.equal(table["outcome"], done).to_numpy() & gone).any():
-            changed.files[part], changed.ledger[part] = layer.write_part(self._next, part, stay, run)
-        else:
-            changed.ledger[part] = layer.write_ledger(self._next, part, stay, run)
+    def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _Changed]:
+        """Prepare the parts that lose anything. Returns the changes by layer."""
+        parts = sorted(self._survey.committed.intersection(self._clips))
+        present = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
+        writer = PartWriter(self._root, self._next, self._record, present, self._lanes)
+        jobs = ((part, self._gone[part]) for part in parts)
+        written = map_large([self._next], writer.prepare, jobs, len(parts), count_bytes(self._record, parts))
+        changed: defaultdict[str, _Changed] = defaultdict(_Changed)
+        for part, made in zip(parts, written, strict=True):
+            self._lost.note(made.stretches, made.heirs)
+            self._heirs[part] = len(made.heirs)
+            for name, file in made.files.items():
+                changed[name].files[part] = file
+            for name, sha256 in made.ledger.items():
+                changed[name].ledger[part] = sha256
+        return changed
 
     def _summary(self, manifest: ManifestSummary) -> ManifestSummary:
         """The summary of a manifest that no longer has these clips: the number of those that stay in each block."""
@@ -257,8 +261,7 @@ class _Removal:
         if not self._record.repacked:
             of_manifest = of_manifest.filter(pc.is_null(of_manifest["of_clip"]))
         removed = np.bincount(of_manifest["part"].to_numpy(), minlength=manifest.blocks)
-        names = self._list(self._root / LEDGER_FOLDER)
-        done = [block for block in range(manifest.blocks) if ledger_path(self._root, block).name in names]
+        done = self._survey.committed.intersection(range(manifest.blocks))
         left = [0] * (max(done, default=-1) + 1)
         for block in done:
             left[block] = manifest.block_rows(block) - int(removed[block]) + self._heirs.get(block, 0)
@@ -269,20 +272,19 @@ class _Removal:
         if not record.complete:
             return record.licences
         left: set[str] = set()
-        for _, source in parquet_sources(sorted((self._root / LEDGER_FOLDER).glob("part-*.parquet"))):
-            with pq.ParquetFile(source) as file:
-                if "licence" not in file.schema_arrow.names:
-                    return record.licences
-                table = file.read(columns=["clip_id", "licence"])
-            stay = pc.invert(pc.is_in(table["clip_id"], self._gone))
+        for part, table in fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
+            if "licence" not in table.column_names:
+                return record.licences
+            stay = pc.invert(pc.is_in(table["clip_id"], pa.array(self._gone[part], pa.string())))
             left.update(table["licence"].filter(stay).unique().to_pylist())
         return tuple(licence for licence in record.licences if licence in left)
 
-    def _write_beside(self, new: DatasetRecord, reviewed: DecisionsLeft | None) -> None:
+    def _write_beside(self, new: DatasetRecord, reviewed: DecisionsLeft | None, parts: set[int]) -> None:
         """Prepare the files beside the ledger. Folders of the user's own tables lose these clips, too."""
         people = self._lost.people_left(as_found(read_people(self._root))) if reviewed is None else reviewed.people
         decisions = None if reviewed is None else reviewed.decisions
-        loss = Loss(self._root, self._next, self._rows, self._record.checksum, new.checksum, people, decisions)
+        checksums, trusted = (self._record.checksum, new.checksum), self._survey.trusted_parts
+        loss = Loss(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
         for name in sorted(file_names(self._root)):
             erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown
             if callable(erase):
@@ -301,11 +303,11 @@ def _remove_uncommitted(root: Path) -> None:
     folders = {kind.name for kind in KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
         remove_temporaries(folder)
-        for name in file_names(folder):
+        has_shards = folder.name == SHARD_FOLDER
+        for name in file_names(folder) if has_shards or unfinished else ():
             part, _, rest = name.partition(".")
             # A file beside the ledger, such as signatures/part-00042.parquet, belongs to the base.
-            layer = rest.rpartition(".")[0] if folder.name == SHARD_FOLDER else BASE_LAYER
-            at_stake = folder.name == SHARD_FOLDER or unfinished
-            if at_stake and part.startswith("part-") and part not in committed.get(layer, {part}):
+            layer = rest.rpartition(".")[0] if has_shards else BASE_LAYER
+            if part.startswith("part-") and part not in committed.get(layer, {part}):
                 forget_files(root, [f"{folder.name}/{name}"])
-                (folder / name).unlink()
+                remove_files([folder / name])

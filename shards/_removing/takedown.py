@@ -23,15 +23,18 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import read_holder
-from faceloom.shards._format.analysis import analysed_parts
+from faceloom.shards._format.captions import CAPTIONS
 from faceloom.shards._format.card import update_card
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.catalogue_files import list_extracts
 from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import taking_down
+from faceloom.shards._format.ledger_reading import LEDGER, read_files, read_parts
+from faceloom.shards._format.measures import catalogue_measures
 from faceloom.shards._format.receipts import (
     RECEIPTS_FOLDER,
     KeptOut,
@@ -43,7 +46,7 @@ from faceloom.shards._format.receipts import (
     write_receipt,
 )
 from faceloom.shards._format.replacing import discard_prepared
-from faceloom.shards._format.storage import parquet_sources
+from faceloom.shards._format.sample_places import PLACES
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
@@ -53,7 +56,8 @@ from faceloom.shards._removing.lanes import Lane
 from faceloom.shards._removing.people_shown import Track, track_of_lane, tracks_in
 from faceloom.shards._removing.recognised import Recognised, finds_people, recognise, rows_of
 from faceloom.shards._removing.removal import remove_analysed, remove_clips, remove_strays, rename_groups
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
+from faceloom.shards._removing.survey import Survey
+from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.relations import SCHEMA as RELATIONS
 from faceloom.shards.relations import clip_of, find_relations, read_relations, related
 
@@ -117,6 +121,7 @@ class Found:
     """Where the people may be without having been found, in words."""
     reviewed: DecisionsLeft | None = None
     """What stays of the decisions of reviewers, if there are any."""
+    survey: Survey | None = field(default=None, compare=False, repr=False)
 
     @property
     def decisions(self) -> int:
@@ -231,6 +236,7 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
 def find(roots: Sequence[Path], request: Request) -> Findings:
     """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
 
+    That is how a restored backup is cleaned, so it trusts no file: see :class:`Survey`.
     A source also stands for files with the same bytes. If a build or ``faceloom copies`` has looked for copies, those are
     found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
     """
@@ -243,7 +249,8 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         raise UserError(
             "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
         )
-    ledger = pa.concat_tables(_read_ledger(number, root) for number, root in enumerate(roots))
+    surveys = [Survey(root, thorough=not request) for root in roots]
+    ledger = pa.concat_tables(_read_ledger(number, survey) for number, survey in enumerate(surveys))
     chosen = _Choice(ledger, KeptOut(frozenset(key for receipt in done for key in receipt.keys)))
     finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
@@ -281,16 +288,18 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     keys = keys.union(*(each.keys for each in people))
     staying, with_people = chosen.staying(), bool(request.persons) and any(map(finds_people, records))
     found = []
-    for number, root in enumerate(roots):
+    for number, (root, survey) in enumerate(zip(roots, surveys, strict=True)):
         own = pc.field("root") == number
         listed = named.filter(own)
         sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
         tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
         analysed: ByBlock = {}
-        if analysed_parts(root):
-            # Earlier takedowns count, too: older versions have left the analysis as it was.
-            losing = chosen.of_losing_sources(keys | kept_out(root).keys)
-            analysed = with_analysis(root, clips_by_block(losing.filter(own)))
+        if survey.records:
+            losing = clips_by_block(chosen.of_losing_sources(keys).filter(own))
+            if survey.uncleaned and (earlier := kept_out(root).keys - keys):
+                more = clips_by_block(chosen.of_losing_sources(keys | earlier).filter(own))
+                losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
+            analysed = with_analysis(survey, losing)
         shares_audio = bool(len(beside.filter(own)))
         lanes, samples = tuple(people[number].going), staying.filter(own)
         doubts = tuple(doubts_in(root, people[number], samples, before))
@@ -299,7 +308,9 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         stay = len(others.filter(own))
         lost, taken_down = rows.filter(own), KeptOut(keys | kept_out(root).keys)
         reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons)
-        found.append(Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, unsearched, reviewed))
+        found.append(
+            Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, unsearched, reviewed, survey)
+        )
     return Findings(request, tuple(found), keys, done)
 
 
@@ -332,7 +343,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
     gone = {clip for rows in alone for clip in track_of(rows).to_pylist()}
     for each in findings.found:
         rename_groups(each.root, gone)
-    written = {}
+    written, extracts = {}, {each.root: list_extracts(each.root) for each in findings.found}
     for each in findings.found:
         receipt = Receipt(
             when=_now(),
@@ -345,20 +356,37 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             decisions=each.decisions,
             removed_decisions=() if each.reviewed is None else each.reviewed.removed,
         )
-        remove_strays(each.root)
+        remove_strays(each.root, each.survey)
         if each.changes:
             doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
-            receipt = remove_clips(each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed)
+            receipt = remove_clips(
+                each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed, each.survey
+            )
         elif each.analysed or each.decisions:
-            receipt = remove_analysed(each.root, each.analysed, receipt, each.reviewed)
+            receipt = remove_analysed(each.root, each.analysed, receipt, each.reviewed, each.survey)
         elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
             write_receipt(each.root, receipt)
         else:
             continue
         written[each.root] = f"{RECEIPTS_FOLDER}/{receipt.name}"
     for each in findings.found:
+        _fill_catalogue(each.root, extracts[each.root])
         _update_card(each.root)
     return written
+
+
+def _fill_catalogue(root: Path, names: Collection[str]) -> None:
+    """Bring up to date what readers and the next takedown need, if it was there. The next build does the rest."""
+    if not names:
+        return
+    from faceloom.shards._people.lanes import LANES_EXTRACT
+
+    try:
+        Catalogue(root).update([LEDGER, *(each for each in (PLACES, CAPTIONS, LANES_EXTRACT) if each.name in names)])
+        if any(name.startswith("measure_") for name in names):
+            catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
+    except (UserError, OSError) as error:
+        logger.warning("the catalogue of %s was not updated, which only costs time: %s", root, error)
 
 
 def _update_card(root: Path) -> None:
@@ -563,19 +591,19 @@ def _relations(roots: Sequence[Path], records: Sequence[DatasetRecord], *, stric
     return [found for root in roots if (found := find_relations(root)) is not None]
 
 
-def _read_ledger(number: int, root: Path) -> pa.Table:
-    """What is needed of the ledger of ``root``, with the dataset's ``number`` as ``root``, and ``part``."""
+def _read_ledger(number: int, survey: Survey) -> pa.Table:
+    """What is needed of a ledger, with the dataset's ``number`` as ``root``, and ``part``."""
+    root, remedy = survey.root, f"see what is damaged: faceloom verify {survey.root}"
+    listed = read_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
+    # The catalogue would hide what somebody has put back.
+    paths = [ledger_path(root, part) for part in sorted(survey.committed - survey.unchanged)]
+    changed = read_files(paths, list(_COLUMNS), remedy)
     tables = []
-    for path, source in parquet_sources(sorted((root / LEDGER_FOLDER).glob("part-*.parquet"))):
-        try:
-            with pq.ParquetFile(source) as file:
-                table = file.read(columns=[name for name in _COLUMNS if name in file.schema_arrow.names])
-        except (pa.ArrowException, OSError) as error:
-            raise UserError(f"{path} cannot be read ({error}); see what is damaged: faceloom verify {root}") from None
+    for part in sorted(survey.committed):
+        table = next(listed if part in survey.unchanged else changed)
         for name in _COLUMNS.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), pa.string()))
         table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
-        part = int(path.stem.removeprefix("part-"))
         tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
     return ledger.append_column("root", pa.array(np.full(len(ledger), number)))

@@ -1,0 +1,80 @@
+"""Repack, verify and takedown give the same on a cluster and in a bucket as in one process on a disk."""
+
+import shutil
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from faceloom.errors import UserError
+from faceloom.shards import repack as repacking
+from faceloom.shards._format import spreading
+from faceloom.shards._removing import takedown
+from faceloom.shards.repack import repack
+from faceloom.shards.verify import verify
+from tests.shards.test_analysis import flip
+from tests.shards.test_takedown import decision, files, make
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    blocks = [decision("a", "anna"), decision("d", kept=False)], [decision("c", "anna", kept=False), decision("b")]
+    return make(tmp_path_factory.mktemp("spread") / "set", *blocks)
+
+
+@pytest.mark.e2e
+def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path, run, monkeypatch):
+    import ray
+
+    monkeypatch.setattr(takedown, "_now", lambda: "2026-01-02T03:04:05Z")
+    monkeypatch.setattr(spreading, "map_tasks", tasks := Mock(wraps=spreading.map_tasks))
+
+    def work(name):
+        monkeypatch.chdir(shutil.copytree(source, tmp_path / name / "set").parent)
+        told = [run("shards", "repack", "set", "--out", "new", "--samples-per-shard", 1, "--shuffle", 1)]
+        told.append(run("takedown", "set", "--person", "anna"))
+        flip(Path("new/shards/part-00001.base.tar"))
+        told += [run("verify", "set"), run("verify", "new")]
+        told.append(run("shards", "repack", "new", "--out", "other", "--samples-per-shard", 1))
+        assert [code for code, _, _ in told] == [0, 0, 0, 1, 2], told
+        return [out for _, out, _ in told], told[-1][2].splitlines()[-1], files(Path.cwd())
+
+    small, was_connected = work("small"), ray.is_initialized()
+    assert not tasks.called
+    monkeypatch.setattr(spreading, "_LARGE_BYTES", 1)
+    try:
+        assert work("large") == small
+        assert tasks.call_count >= 8
+        with spreading.allowing_cluster(None), pytest.raises(UserError, match="a node of the cluster does not have"):
+            list(spreading.map_large([tmp_path / "unshared"], abs, [1, 2], 2, 1))
+    finally:
+        if not was_connected:
+            ray.shutdown()
+
+
+def test_a_repack_into_a_bucket_can_be_repeated_and_overwrites_nothing(source, tmp_path, s3, run, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    url, client = "s3://footage/new", s3.client()
+
+    def refuses(key):
+        client.put_object(Bucket="footage", Key=key, Body=b"mine")
+        s3.lines.clear()
+        with pytest.raises(UserError, match="already exists"):
+            repack(source, url, 2)
+        assert not s3.count("^(PUT|POST|DELETE)")
+        client.delete_object(Bucket="footage", Key=key)
+
+    refuses("new")
+    refuses("new/README.md")
+    with monkeypatch.context() as patch:
+        patch.setattr(repacking, "update_card", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            repack(source, url, 1)
+    assert [problem.file for problem in verify(url)] == ["dataset.json"]
+    refuses("new/shards/notes.txt")
+    assert run("shards", "repack", source, "--out", url, "--samples-per-shard", 2)[0] == 0
+    assert [line for line in s3.lines if line.startswith("PUT") and "driver" not in line][-1].endswith("/dataset.json")
+    repack(source, tmp_path / "local", 2)
+    shutil.rmtree(s3.get_folder("new", tmp_path / "remote") / "catalogue")
+    assert files(tmp_path / "remote") == files(tmp_path / "local")
+    refuses("new/.faceloom-repack")
