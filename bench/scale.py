@@ -64,7 +64,7 @@ def main() -> None:
         print(
             f"1 % more than {first['samples']:,} ÷ the first run: {whole:.3f}; without the engine's calls {new / own:.3f}"
         )
-    (small, _), (large, _) = grown[0], grown[-1]
+    small, large = (pick((first for first, _ in grown), key=lambda run: run["samples"]) for pick in (min, max))
     print(
         f"{large['samples'] / small['samples']:.1f} × the samples: {_sum_cpu_s(large) / _sum_cpu_s(small):.1f} × the CPU time"
     )
@@ -126,7 +126,7 @@ def _project(large: Run, calls: Run, requests: dict[str, float]) -> Iterator[str
     sizes = pool_sizes(config.run, {kind: hardware.total(kind) for kind in hardware.nodes[0]}, config)
     work = curation_work(footage, config, gpu_of(hardware), COSTS)
     fetched = footage.seconds * PIXELS_OF_720P * overhead.SOURCE_BYTES_PER_PIXEL
-    counts = _FILES, _FILES, _FILES, work.samples, overhead.count_blocks(_HOURS)
+    counts = _FILES, _FILES, _FILES, work.samples, overhead.count_blocks(_HOURS, tokens=True)
     load = overhead.Load(*counts, work.dataset_bytes, fetched_bytes=fetched, remote_out=True, prompts_s=work.closing_s)
     with patch.multiple(overhead, **costs):
         besides = overhead.estimate_overhead(load, len(hardware.nodes), hardware.total("CPU"))

@@ -33,6 +33,8 @@ _BLOCK_PIECES = (2, 8)
 _LARGE_BLOCKS = 256
 """A dataset that would have more blocks gets longer ones, up to :data:`_LONGEST_BLOCK_S`."""
 _LONGEST_BLOCK_S = 3600
+_WITH_TOKENS = 0.45
+"""Blocks with face tokens are so much shorter. At the forecast's yield, a shard then has about 1 GB either way."""
 
 
 @dataclass(frozen=True)
@@ -182,9 +184,9 @@ def _only(manifest: Manifest, wanted: NDArray[np.bool_]) -> Manifest:
     return replace(manifest, file=file, clips=int(wanted.sum()))
 
 
-def count_block_pieces(new_s: float, all_s: float, step_s: float) -> float:
+def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
     """The footage in a block, in pieces, for a run that decides ``new_s`` of a dataset's ``all_s`` seconds."""
-    large = min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s
+    large = min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S * (_WITH_TOKENS if tokens else 1)) // step_s
     return large if is_large(all_s, step_s) else float(np.clip(new_s / step_s // _BLOCKS, *_BLOCK_PIECES))
 
 
@@ -193,9 +195,11 @@ def is_large(all_s: float, step_s: float) -> bool:
     return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES[1]
 
 
-def block_sizes(seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0) -> Iterator[int]:
+def block_sizes(
+    seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
+) -> Iterator[int]:
     """The number of clips in each block, up to ``most_clips``, for clips of ``seconds[N]`` in a dataset of ``all_s``."""
-    pieces = count_block_pieces(float(seconds.sum()), all_s, step_s)
+    pieces = count_block_pieces(float(seconds.sum()), all_s, step_s, tokens=tokens)
     ends_s, at = np.concatenate([[0.0], seconds.cumsum()]), 0
     while at < len(seconds):
         fitting = int(np.searchsorted(ends_s, ends_s[at] + (pieces + 0.5) * step_s, "right")) - 1 - at

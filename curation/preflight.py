@@ -215,7 +215,7 @@ def _prepare(
         if before is not None and _unsized(before.manifest) == record.manifest:
             summary = before.manifest  # a run that resumes keeps its blocks
         else:
-            summary = _sized(record.manifest, pieces, added, piece_s(config), asked_block, out)
+            summary = _sized(record.manifest, pieces, added, config, asked_block, out)
         record = record.model_copy(update={"manifest": summary})
     done = frozenset(committed(out, record.manifest.blocks))
     unchecked = done
@@ -239,14 +239,21 @@ def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]
 
 
 def _sized(
-    summary: ManifestSummary, pieces: Pieces, added: Additions | None, step_s: float, asked_block: int, out: Path
+    summary: ManifestSummary,
+    pieces: Pieces,
+    added: Additions | None,
+    config: CurationConfig,
+    asked_block: int,
+    out: Path,
 ) -> ManifestSummary:
     """``summary`` with blocks that fit the length of their clips and the size of the dataset."""
     seconds, all_s = _new_seconds(pieces, added), float(pieces.seconds.sum())
+    step_s, tokens = piece_s(config), config.face.encoder != "none"
     if is_large(all_s, step_s):
         # The number of clips that was chosen for a small beginning does not bind a dataset that has grown large.
         most = asked_block or max(summary.block_clips, _LARGEST_BLOCK)
-        if _fits_ledger(large := _with_sizes(summary, tuple(block_sizes(seconds, most, step_s, all_s))), out):
+        large = _with_sizes(summary, tuple(block_sizes(seconds, most, step_s, all_s, tokens=tokens)))
+        if _fits_ledger(large, out):
             return large
     return _with_sizes(summary, tuple(block_sizes(seconds, summary.block_clips, step_s)))
 

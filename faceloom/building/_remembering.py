@@ -6,25 +6,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar, cast
 
+import pyarrow as pa
+
 import faceloom
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.shards._format.catalogue import CATALOGUE_FOLDER, may_have_catalogue
+from faceloom.shards._format.catalogue import may_have_catalogue
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import read_bytes
+from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards.dataset import DatasetRecord
 
 _REVISION = 1
 """Raise it when a result gets another form or another value."""
 _Json = TypeVar("_Json")
-
-
-class _Remembered(SealedRecord):
-    """``catalogue/NAME.json``. The ``result`` is JSON as text, because a record can hold no NaN."""
-
-    stamp: str
-    result: str
 
 
 def remember(
@@ -41,15 +35,14 @@ def remember(
     """
     if not may_have_catalogue(dataset):
         return compute()
-    record, path = DatasetRecord.load(dataset), dataset / CATALOGUE_FOLDER / f"{name}.json"
+    record, (memo, notes) = DatasetRecord.load(dataset), read_memo(dataset, name)
     stamp = fingerprint(code=[faceloom.__version__, _REVISION], ledger=record.ledger, given=given)
-    with suppress(OSError, UserError):
-        if (found := _Remembered.from_bytes(read_bytes(path), path, "")).stamp == stamp:
-            return cast(_Json, json.loads(found.result))
+    if notes.get("stamp") == stamp:
+        return cast(_Json, json.loads(memo[0][0].as_py()))
     result = compute()
     if record.complete and lasts(result):
         with suppress(OSError, UserError), writing(dataset, "build", "build"):
             # A result may name a sample that has been taken down meanwhile, or count blocks that are being added.
             if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
-                _Remembered(stamp=stamp, result=json.dumps(result)).write(path)
+                write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": stamp})
     return result

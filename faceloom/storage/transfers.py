@@ -146,17 +146,17 @@ def listing(folder: Path) -> list[dict[str, Any]]:
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
 
 
-def _walk(folder: Path) -> Iterator[str]:
-    """The keys of all files below a remote folder. S3 gives them page by page, so they can be counted and need no memory."""
+def _walk(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
+    """The key and the entry of each file below a remote folder. S3 gives them page by page, so they need no memory."""
     system, key = _split(folder)
     if "s3" not in system.protocol:
-        yield from system.find(key)
+        yield from system.find(key, detail=True).items()
         return
     bucket, _, prefix = f"{key.rstrip('/')}/".partition("/")
     ask = partial(system.call_s3, "list_objects_v2", Bucket=bucket, Prefix=prefix, MaxKeys=_PAGE_KEYS, **system.req_kw)
     while True:
         page = current().run(f"listing {folder}", ask)
-        yield from (f"{bucket}/{each['Key']}" for each in page.get("Contents", ()))
+        yield from ((f"{bucket}/{each['Key']}", each) for each in page.get("Contents", ()))
         if not page.get("IsTruncated"):
             return
         ask = partial(ask, ContinuationToken=page["NextContinuationToken"])

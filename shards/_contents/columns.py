@@ -13,7 +13,6 @@ from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.left_out import SCHEMA, read_dropped, read_left_out
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_values
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.worse_copies import read_copies
@@ -147,8 +146,7 @@ def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
 
 
 def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:
-    parts = map_parts(root, lambda part: read_values(root, measure, [part]), rows["part"].unique().to_pylist())
-    return _look_up(rows["clip_id"], pa.concat_tables([measure.arrow_schema.empty_table(), *parts]))
+    return _look_up(rows["clip_id"], read_values(root, measure, rows["part"].unique().to_pylist()))
 
 
 def _look_up(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:

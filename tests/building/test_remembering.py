@@ -64,7 +64,7 @@ def test_a_result_is_computed_again_after_a_change(tmp_path, change):
     write_whole_dataset(root := tmp_path / "set", [[kept(0)]])
     (root / "catalogue").mkdir()
     assert remember(root, "own", lambda: "old", given=False) == "old"
-    file = root / "catalogue/own.json"
+    file = root / "catalogue/own.parquet"
     if change == "blocks":
         write_whole_dataset(root, [[kept(1)]])
     elif change == "damage":

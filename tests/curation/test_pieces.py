@@ -235,11 +235,12 @@ def minutes_of_blocks(plan):
     return {round(seconds.sum() / 60) for seconds in list(plan._seconds().values())[:-1]}
 
 
-def test_a_large_build_has_blocks_of_an_hour_even_if_it_began_small(footage):
+def test_a_large_build_has_long_blocks_even_if_it_began_small(footage):
     clips = [footage.clip("400"), *long_sources(footage, 30)]
-    assert minutes_of_blocks(footage.plan(clips)) <= {59, 60}
+    assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
+    assert _pieces.count_block_pieces(1e7, 1e7, 60, tokens=False) == 60
     footage.carry_out(footage.plan(clips, 1))
-    assert minutes_of_blocks(footage.plan(clips)) <= {59, 60}
+    assert minutes_of_blocks(footage.plan(clips)) <= {26, 27}
 
 
 def test_a_small_addition_to_a_large_build_has_long_blocks(footage, monkeypatch):

@@ -168,7 +168,7 @@ def _remote_files(root: Path, skip: Callable[[str], bool], left_out: list[LeftOu
     remote: Any = root
     above = remote.path.rstrip("/") + "/"
     of_system: set[str] = set()
-    for key in _walk(root):
+    for key, _ in _walk(root):
         path = key.removeprefix(above)
         folders = path.split("/")[:-1]
         depth = next((depth for depth, folder in enumerate(folders, 1) if _is_system_folder(folder)), None)

@@ -76,7 +76,8 @@ def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | No
         files = footage.seconds / footage.clip_s if footage.clip_s else footage.pieces
         unread = files if footage.clip_s else 0
     if hours or unread:
-        by_length = overhead.count_blocks(footage.seconds / 3600, piece_s(plan.config)) if plan._pieces else 1.0
+        step_s, tokens = piece_s(plan.config), plan.config.face.encoder != "none"
+        by_length = overhead.count_blocks(footage.seconds / 3600, step_s, tokens=tokens) if plan._pieces else 1.0
         blocks = max(by_length, footage.pieces / block_clips(round(footage.pieces)))
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_OF_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.Load(

@@ -66,9 +66,9 @@ class Overhead:
     """The parts that run beside the workers. Curation takes at least as long as each."""
 
 
-def count_blocks(hours: float, step_s: float = 60.0) -> float:
+def count_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = False) -> float:
     """The blocks of a new build whose pieces last ``step_s``, unless its clips are so short that their number binds."""
-    return max(1.0, hours * 3600 / step_s / count_block_pieces(hours * 3600, hours * 3600, step_s))
+    return max(1.0, hours * 3600 / step_s / count_block_pieces(hours * 3600, hours * 3600, step_s, tokens=tokens))
 
 
 def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:

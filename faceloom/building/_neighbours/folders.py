@@ -17,9 +17,10 @@ from faceloom.curation.manifest.adapters.tree import (
     absolute,
     is_companion,
 )
+from faceloom.host._counting import counting
 from faceloom.shards._format.versions import etag_of
 from faceloom.storage.location import is_remote, location
-from faceloom.storage.transfers import current, listing, read_bytes
+from faceloom.storage.transfers import _walk, current, listing, read_bytes
 
 CAPTION, DETAILS = ".txt", ".info.json"
 SUBTITLES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", ".json3")
@@ -43,7 +44,9 @@ class Folders:
         self._etags: dict[str, str | None] = {}
         if self.root is not None:
             found = defaultdict(list)
-            for path in self._walk(footage) if is_remote(footage) else _files(absolute(footage), lambda _: False, []):
+            for path in (
+                self._list_remote(footage) if is_remote(footage) else _files(absolute(footage), lambda _: False, [])
+            ):
                 folder, _, name = f"{self.root}/{path}".rpartition("/")
                 found[folder].append(name)
             for folder, names in found.items():
@@ -76,10 +79,10 @@ class Folders:
             return None
         return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
-    def _walk(self, footage: Any) -> Iterator[str]:
+    def _list_remote(self, footage: Any) -> Iterator[str]:
         """The relative paths below the remote ``footage``, from one listing."""
         above = footage.path.rstrip("/") + "/"
-        for key, entry in footage.fs.find(footage.path, detail=True).items():
+        for key, entry in counting(_walk(footage), None, "file"):
             if not any(map(_is_system_folder, (path := key.removeprefix(above)).split("/")[:-1])):
                 if _ENDING.search(path):
                     self._etags[f"{self.root}/{path}"] = etag_of(entry)

@@ -4,7 +4,6 @@ import hashlib
 import json
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from itertools import chain
@@ -13,14 +12,12 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 import faceloom
 from faceloom.building._neighbours.folders import Folders
 from faceloom.host._counting import counting
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._format.catalogue import CATALOGUE_FOLDER, may_have_catalogue
-from faceloom.shards._format.storage import parquet_source, write_table
+from faceloom.shards._format.memos import read_memo, write_memo
 
 Question = tuple[Any, ...]
 """The path of a file, then all else that the answer depends on."""
@@ -42,17 +39,15 @@ class Readings:
         read: Callable[..., Any],
         join: Callable[[], object] | None,
     ) -> None:
-        self._dataset, self._file = dataset, f"{CATALOGUE_FOLDER}/beside-{name}.parquet"
+        self._dataset, self._name = dataset, f"beside-{name}"
         self._folders, self._read, self._join = folders, read, join
         self._stored = self._current = _SCHEMA.empty_table()
         self._paths: list[str] = []
 
     def answer(self, questions: Sequence[Question]) -> list[Any]:
         """An answer or an ``OSError`` for each. Errors are not remembered."""
-        if self._dataset is not None:
-            with suppress(OSError, pa.ArrowException, ValueError):
-                source = parquet_source(self._dataset / self._file)
-                self._stored = pq.ParquetFile(source, page_checksum_verification=True).read().cast(_SCHEMA)
+        if self._dataset is not None and (stored := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
+            self._stored = stored
         keys = pa.array(map(self._make_key, questions), _SCHEMA.field("key").type)
         answers = self._stored["answer"].take(pc.index_in(keys, self._stored["key"])).to_pylist()
         new = [at for at, answer in enumerate(answers) if answer is None]
@@ -70,11 +65,11 @@ class Readings:
 
     def store(self, paths: Collection[str] | None = None) -> None:
         """Keep the last answers about ``paths``, or all, if the dataset has a catalogue. The caller holds a lease."""
-        if self._dataset is None or not may_have_catalogue(self._dataset):
+        if self._dataset is None:
             return
         wanted = pa.array([paths is None or path in paths for path in self._paths], pa.bool_())
         if not (table := self._current.filter(wanted).drop_null().combine_chunks()).equals(self._stored):
-            write_table(self._dataset / self._file, table)
+            write_memo(self._dataset, self._name, table, {})
 
     def _make_key(self, question: Question) -> bytes | None:
         if (version := self._folders.version(question[0])) is None:
