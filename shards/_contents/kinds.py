@@ -168,7 +168,7 @@ KINDS = (
         SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
     ),
     Kind(_TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
-    Kind(CATALOGUE_FOLDER, NOTHING, NOTHING, erasing.erase_catalogue, "remade"),
+    Kind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),

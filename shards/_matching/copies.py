@@ -95,12 +95,11 @@ def find_alignments(
     """
     found: dict[tuple[int, int], Alignment] = {}
     for meetings in _meetings(signatures, sources, ours, pairwise):
-        for start in range(0, len(meetings), _PAIRS):
-            some = meetings[start : start + _PAIRS]
-            longest = int((signatures.starts[some[:, 0] + 1] - signatures.starts[some[:, 0]]).max())
-            alike, offsets = _compare(signatures, some, _AROUND if pairwise else min(_AROUND, longest))
-            for (a, b, mirrored, _, _), offset in zip(some[alike].tolist(), offsets[alike].tolist(), strict=True):
-                found.setdefault((a, b), Alignment(a, b, bool(mirrored), offset))
+        alike, offsets = np.zeros(len(meetings), bool), np.zeros(len(meetings), np.int64)
+        for some, looks in _batch(signatures, meetings):
+            alike[some], offsets[some] = _compare(signatures, meetings[some], looks)
+        for (a, b, mirrored, _, _), offset in zip(meetings[alike].tolist(), offsets[alike].tolist(), strict=True):
+            found.setdefault((a, b), Alignment(a, b, bool(mirrored), offset))
     return [found[pair] for pair in sorted(found)]
 
 
@@ -254,12 +253,24 @@ def _code(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.uint64]:
     return faces if half else faces << _HALF | faces >> _HALF
 
 
+def _batch(
+    signatures: Signatures, met: npt.NDArray[np.int64]
+) -> Iterator[tuple[npt.NDArray[np.intp], npt.NDArray[np.int64]]]:
+    """Some rows of ``met[n, 5]``, and the looks of clip a to compare for each. Nothing is padded to another row's length."""
+    a, look = met[:, 0], met[:, 3]
+    first = np.maximum(look - _AROUND, 0)
+    widths = np.minimum(look + _AROUND, signatures.starts[a + 1] - signatures.starts[a]) - first
+    for width in np.unique(widths):
+        rows = np.flatnonzero(widths == width)
+        for some in np.array_split(rows, -(-len(rows) // _PAIRS)):
+            yield some, first[some, None] + np.arange(width)
+
+
 def _compare(
-    signatures: Signatures, met: npt.NDArray[np.int64], reach: int
+    signatures: Signatures, met: npt.NDArray[np.int64], looks: npt.NDArray[np.int64]
 ) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.int64]]:
     """Which meetings ``met[n, 5]`` are of clips that show the same footage, and how many looks later clip b shows it."""
     a, b, mirrored, look_a, look_b = met[:, :, None].transpose(1, 0, 2)
-    looks = look_a + np.arange(-reach, reach)
     offsets = look_b - look_a + _LAGS
     others = looks[:, None] + offsets[..., None]
     motion, has = _motion(signatures, a, looks)

@@ -68,7 +68,7 @@ def test_a_result_is_computed_again_after_a_change(tmp_path, change):
     if change == "blocks":
         write_whole_dataset(root, [[kept(1)]])
     elif change == "damage":
-        file.write_text(file.read_text().replace("old", "odd"))
+        file.write_bytes(file.read_bytes().replace(b"old", b"odd"))
     elif change == "takedown":
         remove_volumes(root, [0])
     assert remember(root, "own", lambda: "new", change == "given") == ("old" if change == "nothing" else "new")

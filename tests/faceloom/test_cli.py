@@ -277,8 +277,6 @@ def test_a_url_with_a_password_is_refused_where_it_is_given(run):
 
 
 def test_a_url_where_only_a_folder_will_do_is_refused(run):
-    for arguments in (
-        ("inspect", "dataset", "--out", "s3://b/x"),
-    ):
+    for arguments in (("inspect", "dataset", "--out", "s3://b/x"),):
         code, _, err = run(*arguments)
         assert (code, "this machine" in err) == (2, True)

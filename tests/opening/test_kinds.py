@@ -30,7 +30,7 @@ from tests.shards.test_takedown import texts
 ROOT = Path(__file__).parents[2]
 OF_KILLED_RUNS = {"dataset.next.json", "captions-in-progress", "next", "trial", "driver*.json"}
 # Stated here, too, so that a wrong declaration fails.
-MAY_BE_DELETED = {"README.md", "inventory.json", "signatures", "telemetry", "lengths.npy", *OF_KILLED_RUNS}
+MAY_BE_DELETED = {"README.md", "inventory.json", "signatures", "telemetry", "lengths.npy", "catalogue", *OF_KILLED_RUNS}
 UNCHECKED = {"README.md", *OF_KILLED_RUNS} - {"dataset.next.json"}
 READERS = (
     faceloom.open,
@@ -44,6 +44,7 @@ READERS = (
 def files_of(root, kind):
     found = (file for path in root.glob(kind.name) for file in (path, *path.rglob("*")))
     unchecked = ("shards/.huggingface.yaml", "telemetry/*.jsonl")
+    found = (file for file in found if kind.name != "catalogue" or "-00000-" in file.name)  # memos are not checked
     return sorted(file for file in found if file.is_file() and not any(map(file.match, unchecked)))
 
 
@@ -61,6 +62,7 @@ def made(tmp_path_factory):
     unpack(ROOT / "tests/released/c807b59b.tar.xz", folder)
     shutil.copy(fetched.model(FOOTAGE), folder / "man.mp4")
     with chdir(folder):
+        Path("again/dataset/catalogue").mkdir(parents=True)  # a small build keeps one only if it is there
         Path("captions.csv").write_text("source,caption\nother person,from a table\n")
         _faceloom("captions", "reviewed", "--table", "captions.csv")
         add_latents(Path("reviewed/dataset"))
@@ -113,8 +115,10 @@ def test_a_kind_is_damaged_deleted_repacked_cut_again_and_taken_down(made, kind,
         assert verify(root) == []
         assert "other person" not in faceloom.open(root).samples()["source_key"].to_pylist()
 
-    # A repack applies the decisions.
-    assert bool(files_of(folder / "repacked", kind)) == (kind.repack is not NOTHING and kind.name != "decisions.jsonl")
+    # A repack applies the decisions, and this one is too small for a catalogue.
+    assert bool(files_of(folder / "repacked", kind)) == (
+        kind.repack is not NOTHING and kind.name not in ("decisions.jsonl", "catalogue")
+    )
     assert bool(files_of(folder / "cut", kind)) == (kind.reuse != "left")
 
     (tmp_path / "left").mkdir()

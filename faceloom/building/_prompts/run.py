@@ -124,14 +124,16 @@ class Prompts:
             option = shlex.join(["--captioner", self._left_behind])
             yield f"note: the build that was reused has a captioner; to ask it here, too, run this again with {option}"
 
-    def _settle(self, view: View, lease: Lease, **again: bool) -> None:
-        """Store the captions that the writers have not made, or that must be made ``again``."""
+    def _settle(self, view: View, lease: Lease, *, redescribe: bool, forget: bool) -> None:
+        """Store the captions that the writers have not made, or that must be made again."""
         root, given = self._root, self._record.caption
         catalogue_captions(root)
         parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
-        if not (parts := parts if any(again.values()) else list(find_unsettled(root, parts, given))):
+        if not (parts := parts if redescribe or forget else list(find_unsettled(root, parts, given))):
             return
-        describe = partial(stand_ins, taken_down=kept_out(root), view=view, given=given, **again)
+        describe = partial(
+            stand_ins, taken_down=kept_out(root), view=view, given=given, redescribe=redescribe, forget=forget
+        )
         if len(parts) < LEAST_BLOCKS:
             described = counting((describe(root, part) for part in parts), len(parts), "block")
         else:
