@@ -12,7 +12,7 @@ _WELL_WITHIN, _REACH, _CLEARLY = 0.95, 1.12, 0.1
 _FRAGMENT = 5
 """A group with so many times fewer lanes is more often some odd views of a person than a rival."""
 _RIVALS = 8
-_CHUNK = 8192
+_CHUNK = 2048
 
 
 def doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: float) -> tuple[NDArray[np.bool_], Ints]:
@@ -24,20 +24,20 @@ def doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: float) 
     firm = np.bincount(own[good], minlength=len(own)) > 0
     sure, pairs = np.zeros(len(own), bool), [np.zeros((0, 2), np.int64)]
 
-    def squares(lanes: Ints, of: Ints) -> NDArray[np.float32]:
-        return np.asarray(np.square(embeddings[lanes] - groups.means[of]).sum(axis=1) + groups.spreads[of])
+    def squares(faces: NDArray[np.float32], of: Ints) -> NDArray[np.float32]:
+        return np.asarray(np.square(faces - groups.means[of]).sum(axis=1) + groups.spreads[of])
 
     for start in range(0, len(own), _CHUNK):
         lanes = np.arange(start, min(start + _CHUNK, len(own)))
-        sizes = groups.sizes[own[lanes]]
-        from_own = np.sqrt(squares(lanes, own[lanes]) * sizes / (sizes - 1).clip(1))  # from the other lanes
+        faces, sizes = embeddings[lanes].astype(np.float32), groups.sizes[own[lanes]]
+        from_own = np.sqrt(squares(faces, own[lanes]) * sizes / (sizes - 1).clip(1))  # from the other lanes
         sure[lanes] = good[lanes] & (from_own <= _WELL_WITHIN * limit)
         at, column = np.nonzero(rivals[number[lanes]] >= 0)
         if not len(at):
             continue
         lane = lanes[at]
         mine, other = own[lane], rivals[number[lane], column]
-        distance = np.sqrt(squares(lane, other))
+        distance = np.sqrt(squares(faces[at], other))
         unlikely = apart[mine, other] | groups.exclude(mine, other) | (_FRAGMENT * groups.sizes[other] <= sizes[at])
         as_near = np.where(sizes[at] > 1, np.minimum(from_own[at] + _CLEARLY * limit, limit), limit)
         may_be = (distance <= np.where(unlikely, as_near, _REACH * limit)) & (firm[other] | ~good[lane])

@@ -65,12 +65,12 @@ def add_to_people(
         return np.flatnonzero(np.bincount(groups.of_lanes()[lanes]))
 
     def add_near(some: Ints, among: Ints, reach: float) -> Ints:
-        found = groups.nearest(some, np.setdiff1d(among, some), _CHOICES, reach)[0]
+        found = groups.nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
         return np.union1d(some, found[found >= 0])
 
     firm, new = list_groups(good), list_groups(is_new)
-    poor = np.setdiff1d(list_groups(~good), firm)
-    changed = link(groups, add_near(np.intersect1d(new, firm), firm, limit), limit)
+    poor = np.setdiff1d(list_groups(~good), firm, assume_unique=True)
+    changed = link(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
     # A poor face may have waited for a good view of its person.
     waiting = np.intersect1d(poor, np.union1d(new, add_near(changed, poor, limit)))
     _attach(groups, waiting, groups.remaining(firm), limit)
@@ -117,8 +117,11 @@ def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
 
 def _merge(groups: Groups, members: Ints, labels: Ints) -> None:
     """Like :meth:`Groups.merge`, for any number of groups in little memory. The first of each label stays."""
-    _, first, labels = np.unique(labels, return_index=True, return_inverse=True)
+    order = np.argsort(labels, kind="stable")
+    members = members[order]
+    _, first, labels = np.unique(labels[order], return_index=True, return_inverse=True)
     for start in range(0, len(members), _MERGED_AT_ONCE):
         at = np.arange(start, min(start + _MERGED_AT_ONCE, len(members)))
-        at = np.union1d(first[labels[at]], at)
+        if first[labels[start]] < start:
+            at = np.append(first[labels[start]], at)
         groups.merge(members[at], labels[at])

@@ -90,7 +90,7 @@ class Groups:
         for start in range(0, len(queries) if len(targets) else 0, CELL):
             best.compare(queries[start : start + CELL], targets if few else largest)
         seeds = range(0 if few or not len(queries) else _TREES)
-        if seeds and len(own := np.union1d(queries, targets)) >= _MANY:
+        if seeds and len(own := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MANY:
             asks, answers = own.searchsorted(queries), own.searchsorted(targets)
             search = partial(_search_tree, self.means[own], self.spreads[own], asks, answers, count, reach)
             for at, other, square in map_tasks(search, seeds, "round"):

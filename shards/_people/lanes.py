@@ -86,7 +86,7 @@ def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged
     )
     tables, vectors, networks = [_STORED.empty_table().select([*LANES.names, "stranger"])], [], set()
     while some := list(islice(blocks, VOLUME_BLOCKS)):
-        stored = pa.concat_tables(some).combine_chunks()
+        stored = pa.concat_tables(some)
         networks.update(stored["network"].unique().to_pylist())
         if len(networks) > 1:
             raise UserError(
@@ -100,6 +100,7 @@ def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged
     del tables
     order = pc.sort_indices(lanes["lane_id"]).to_numpy()
     lanes, places = lanes.take(order), np.argsort(order)
+    pa.default_memory_pool().release_unused()
     embeddings, start = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16), 0
     for each in vectors:  # joining them first would take a third copy
         embeddings[places[start : start + len(each)]] = each

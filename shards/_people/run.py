@@ -131,6 +131,7 @@ def grouped(lanes: Lanes, limit: float, before: pa.Table | None = None) -> tuple
     known = np.full(len(good), -1)
     if before is not None and len(before) >= _LEAST_KNOWN:
         known = codes(as_found(before)["person"].take(pc.index_in(lanes.rows["lane_id"], before["lane_id"])))
+    pa.default_memory_pool().release_unused()  # NumPy cannot use what Arrow has freed
     if (count := np.count_nonzero(known >= 0)) >= _LEAST_KNOWN and len(known) - count <= _MOST_NEW * count:
         groups = add_to_people(lanes.embeddings, good, links, limit, known)
     else:
@@ -149,17 +150,18 @@ def _table(
     voting = pc.if_else(earlier[SPLIT_OFF], None, earlier["lane_id"])
     given, heirs = give_ids(rows["lane_id"], person, with_columns(earlier, lane_id=voting))
     ids = pa.array(given, pa.string())
+    was = pc.index_in(rows["lane_id"], before["lane_id"].combine_chunks())
     found = {
         "person": ids.take(person),
         "person_name": names_of(rows),
         "sure": sure,
         "may_be": pa.ListArray.from_arrays(may_be.offsets, ids.take(may_be.values)),
-        "chosen": before["chosen"].take(pc.index_in(rows["lane_id"], before["lane_id"].combine_chunks())),
+        "chosen": before["chosen"].take(was),
     }
     held = set(earlier["person"].filter(earlier[REVIEWED]).unique().to_pylist())
     if held:
         found |= _holding(rows["lane_id"], found["person"], found["may_be"], earlier)
-    left = before.filter(pc.invert(pc.is_in(before["lane_id"], rows["lane_id"].combine_chunks())))
+    left = before.filter(np.bincount(was.drop_null().to_numpy(), minlength=len(before)) == 0)
     left = _renamed(left, {name: given[number] for name, number in heirs.items() if name not in held})
     columns = {
         name: pa.concat_arrays([_whole(found[name] if name in found else rows[name]), _whole(left[name])])
