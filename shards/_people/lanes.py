@@ -143,7 +143,12 @@ def _encode(vector: Sequence[float]) -> bytes:
 
 
 def _decode(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
-    return np.frombuffer(b"".join(vectors.to_numpy()), "<f2").reshape(len(vectors), -1 if len(vectors) else 0)
+    if not len(vectors):
+        return np.zeros((0, 0), np.float16)
+    size = len(vectors[0].as_py())
+    # Arrow's own memory, which it gives back. The cast checks that all have one size.
+    data = pa.concat_arrays(vectors.cast(pa.binary(size)).chunks).buffers()[1]
+    return np.frombuffer(data, "<f2", len(vectors) * size // 2).reshape(len(vectors), -1)
 
 
 def _joined(embedded: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[tuple[int, Row]]:

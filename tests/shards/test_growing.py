@@ -5,11 +5,15 @@ import shutil
 import numpy as np
 import pytest
 
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.worse_copies import COPIES_NAME, read_copies
 from faceloom.shards._matching import best_copies, search, tracks
 from faceloom.shards._people import groups, run
 from faceloom.shards._people.grouping import Links, add_to_people
 from faceloom.shards._people.index import CELL
+from faceloom.shards._people.lanes import LANES_EXTRACT, read_lanes
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import location
 from tests.shards import embedded
 from tests.shards.embedded import Seen
 from tests.shards.test_best_copies import OTHER, built, video, worse
@@ -97,3 +101,14 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
     known = np.where(np.arange(3300) < 3000, person, -1)
     grown = add_to_people(embeddings, good, Links(none, none, np.full(3300, -1)), LIMIT, known).of_lanes()
     assert pairs_in(grown) == pairs_in(grown, person) == pairs_in(person)
+
+
+def test_each_remote_block_is_read_once(tmp_path, s3, monkeypatch):
+    monkeypatch.setattr(search, "_STRIPE", 1)
+    signed = location(s3.put_folder(built(tmp_path / "signed", *FIRST[:2]), "signed"))
+    seen = location(s3.put_folder(embedded.embedded_dataset(tmp_path / "seen", *singles("v", 0, 1)), "seen"))
+    for _ in range(2):
+        assert len(search.Search(signed, DatasetRecord.load(signed)).find().alignments) == 1
+        Catalogue(seen).update([LANES_EXTRACT])
+        assert len(read_lanes(seen).rows) == 2
+    assert [s3.count(f"^(GET|HEAD) .*/{name}/.*part-00001") for name in ("signed", "seen")] == [2, 3]
