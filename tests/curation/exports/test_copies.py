@@ -33,7 +33,7 @@ class Pretending(ExportRunner):
             return Cut(clip, unfit=clip.unfit)
         if clip.clip.source_key in self.failing:
             return Cut(clip, Failure("cut", "VideoError", "it broke"))
-        (self._plan.out / self._plan.target.file("video", clip.clip_id)).touch()
+        (self._plan.out / self._plan.target.file("video", clip.clip_id)).write_bytes(b"")
         return Cut(clip)
 
 

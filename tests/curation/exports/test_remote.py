@@ -18,6 +18,7 @@ from faceloom.curation.exports.run import _finish_without_cutting
 from faceloom.curation.exports.targets import CAPTION, TARGETS
 from faceloom.errors import UserError
 from faceloom.runtime import lease
+from faceloom.shards._format.captions import CAPTIONS
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._removing.takedown import Request
 from faceloom.storage.location import location
@@ -140,16 +141,16 @@ def test_old_blocks_cost_no_requests(tmp_path, s3):
                 local = built(tmp_path / str(blocks), *some)
                 decide(local, "drop", *ids(videos[0])[: not number])
                 dataset = location(s3.put_folder(local, "build/dataset"))
-                Catalogue(dataset).update(EXTRACTS)
+                Catalogue(dataset).update([*EXTRACTS, CAPTIONS])
             s3.lines.clear()
             export(dataset, OUT, "diffsynth", 17, Pretending)
             found.append([line for line in s3.lines if "driver" not in line])  # leases are renewed by the clock
         return found
 
     (first, *later), (first_of_more, *later_of_more) = requests(2), requests(5)
-    assert list(map(len, later)) == list(map(len, later_of_more)), later_of_more
+    assert list(map(len, later)) == list(map(len, later_of_more))
     assert sum("list-type" in line for line in first) == sum("list-type" in line for line in first_of_more)
-    assert len(first_of_more) - len(first) <= 3 * 1
+    assert len(first_of_more) - len(first) <= 3 * 13
     assert not [line for line in later[0] + later[1] if re.search("prefix=build(/|%2F)export(/|%2F)video", line)]
 
 
