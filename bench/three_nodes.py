@@ -27,6 +27,9 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+if __name__ == "__main__":  # Ray reads these when it is imported
+    os.environ.update(RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=secrets.token_hex(32))
+
 import boto3
 from botocore.exceptions import BotoCoreError, ClientError
 from ray.cluster_utils import Cluster
@@ -184,7 +187,7 @@ def main() -> None:
     for name in [name for name in os.environ if name.startswith(("AWS_", "FSSPEC_"))]:
         del os.environ[name]  # none may lead to a real account
     os.environ.update(AWS_ACCESS_KEY_ID=ACCESS_KEY, AWS_SECRET_ACCESS_KEY=SECRET_KEY, AWS_DEFAULT_REGION="us-east-1")
-    os.environ.update(AWS_EC2_METADATA_DISABLED="true", RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=secrets.token_hex(32))
+    os.environ.update(AWS_EC2_METADATA_DISABLED="true")
     os.environ.update(RAY_worker_niceness="0")  # on a busy machine, workers would get next to no time
     os.environ["PYTHONPATH"] = f"{Path(faceloom.__file__).parents[1]}{os.pathsep}{STARTUP}"
     with ExitStack() as stack:
