@@ -171,7 +171,7 @@ class ExportPlan:
             )
             for part in parts
         )
-        planned = map_tasks(planner.plan, asked, "block", len(parts)) if on_cluster else map(planner.plan, asked)
+        planned = map_tasks(planner.plan, asked, None, len(parts)) if on_cluster else map(planner.plan, asked)
         committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, STATE)
         for part, found in zip(parts, planned, strict=True):
             staying = settled(read(part), self._left_out) if part in committed else set()

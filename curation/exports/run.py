@@ -24,7 +24,6 @@ from faceloom.curation.exports.outcomes import (
 )
 from faceloom.curation.exports.plan import RECORD, ExportPlan, ExportRecord
 from faceloom.errors import UserError
-from faceloom.host._counting import showing_counts
 from faceloom.runtime._runner import Runner, unwritable
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
@@ -88,7 +87,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
                 if plan.record.references and not is_remote(plan.out):
                     # A clip that is cut again may get other references. No row would tell of the earlier ones.
                     remove_uncommitted(plan.out, plan.target, plan.parts)
-                with changing(plan.out, plan.target), showing_counts(None):
+                with changing(plan.out, plan.target):
                     self._engine(resources).run()
                 self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
         finally:

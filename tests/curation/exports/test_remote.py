@@ -27,6 +27,7 @@ from tests.curation.exports import test_references
 from tests.curation.exports.test_copies import Pretending
 from tests.curation.exports.test_following import decide, speaking, tree, undo
 from tests.curation.exports.test_references import InProcess, Sample
+from tests.e2e.command import faceloom
 from tests.s3 import BUCKET, error
 from tests.shards.test_best_copies import built, ids, video
 from tests.shards.test_takedown import take
@@ -67,7 +68,9 @@ def comparable(files, out=OUT):
     ("trainer", "options", "cached"),
     [
         ("ai-toolkit", {}, "videos/{0:.2}/_latent_cache/{0}_x.safetensors"),
-        ("ltx2", {"voice_references": True}, ".precomputed/latents/videos/{0:.2}/{0}.pt"),
+        pytest.param(
+            "ltx2", {"voice_references": True}, ".precomputed/latents/videos/{0:.2}/{0}.pt", marks=pytest.mark.slow
+        ),
     ],
 )
 def test_it_follows_as_a_local_one_does(tmp_path, footage, s3, monkeypatch, trainer, options, cached):
@@ -109,6 +112,9 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
     assert shown.video(a).read_bytes() == Path(f"export/videos/{a}.mp4").read_bytes()
     with s3.fault("export.json", error("400 Bad Request", "Odd")), pytest.raises(UserError, match="cannot read"):
         Beside.of(dataset)
+    assert f"{OUT}: 1 clip removed" in faceloom("takedown", dataset, "--source", "c", "--reason", "asked").stdout
+    options = "--for", "musubi", "--frames", "9", "--out", OUT, "--set", "storage.tries=2"
+    assert f"{OUT}: 2 clips of 9 frames" in faceloom("export-clips", dataset, *options).stdout
 
 
 def test_files_that_are_ahead_of_their_rows_are_found(tmp_path, footage, s3):
