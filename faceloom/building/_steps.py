@@ -49,7 +49,7 @@ class StepDisplay:
     def __init__(self, console: Console, hidden: Collection[Step] = ()) -> None:
         self._console = console
         self._shown = [step for step in Step if step not in hidden]
-        self._name, self._printed_s, self._spun_s = "", 0.0, 0.0
+        self._name, self._printed_s, self._spun_s, self._counted_s = "", 0.0, 0.0, 0.0
         self._spinner: Status | None = None
 
     def announce(self, step: Step) -> None:
@@ -71,7 +71,9 @@ class StepDisplay:
     def count(self, done: int, total: int | None, unit: str = "block") -> None:
         """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
         now = time.monotonic()
-        is_due = now - self._printed_s >= _PLAIN_EVERY_S
+        if done == 1 and now - self._counted_s >= _PLAIN_EVERY_S:  # a short loop after long work is no news
+            self._printed_s = now
+        self._counted_s, is_due = now, now - self._printed_s >= _PLAIN_EVERY_S
         if not is_due and (self._spinner is None or now - self._spun_s < _SPINNER_EVERY_S):
             return
         text = f"{self._name}: {counted(done, unit) if total is None else f'{done} of {counted(total, unit)}'}"

@@ -4,7 +4,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sized
 from itertools import islice
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from faceloom.errors import UserError
 from faceloom.host._counting import counting, showing_counts
@@ -13,6 +13,8 @@ from faceloom.storage.transfers import StorageConfig, attempts, current
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 _MOST_AT_ONCE = 256
+_AHEAD = 64
+"""So many more results may wait in the object store for a slow task before them."""
 
 
 def map_tasks(
@@ -51,13 +53,20 @@ def _map_on_cluster(function: Callable[[_Item], _Result], items: Iterator[_Item]
     task = ray.remote(num_cpus=0, scheduling_strategy="SPREAD")(_call)
     shared, storage = ray.put(function), current().config
     started = (task.remote(shared, item, storage) for item in items)
-    running = deque(islice(started, min(_MOST_AT_ONCE, max(1, int(ray.cluster_resources().get("CPU", 1))))))
+    at_once = min(_MOST_AT_ONCE, max(1, int(ray.cluster_resources().get("CPU", 1))))
+    waiting: deque[Any] = deque()
+    running: list[Any] = []
     try:
-        while running:
-            result = ray.get(running[0])
-            running.popleft()
-            running.extend(islice(started, 1))
-            yield result
+        while True:
+            for ref in islice(started, min(at_once - len(running), at_once + _AHEAD - len(waiting))):
+                waiting.append(ref)
+                running.append(ref)
+            if not waiting:
+                return
+            if waiting[0] in running:
+                _, running = ray.wait(running, fetch_local=False)
+            else:
+                yield ray.get(waiting.popleft())
     except RayError as error:
         if isinstance(error, RayTaskError) and isinstance(error.cause, UserError | OSError):
             raise error.cause from None

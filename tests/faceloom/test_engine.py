@@ -1,6 +1,8 @@
 """The engine with workers that do as they are told, on a true Ray."""
 
+import os
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -17,10 +19,11 @@ from faceloom.curation._pipeline import fetch
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.runtime._keepers import find_kept, keeping_sources
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
-from faceloom.storage import _kept_copies
+from faceloom.storage import _kept_copies, transfers
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.clusters import add_node
@@ -442,3 +445,27 @@ def test_many_lengths_are_read_on_the_cluster_and_only_failures_by_the_driver(tm
     monkeypatch.setattr(reader, "lengths", lambda failed: [7.0] * len(failed))
     table = _lengths.read_lengths(iter(clips), np.arange(3), reader, _lengths.Reading(join=lambda: 64))
     assert table.tolist() == [(0, 2.0), (1, 7.0), (2, 1.5)]
+
+
+def test_tasks_pass_a_slow_one_and_keep_their_order_their_storage_and_their_errors(tmp_path):
+    def work(number):
+        (tmp_path / str(number)).touch()
+        while not number and not (tmp_path / "5").exists():
+            time.sleep(0.05)
+        if number == 5:
+            raise UserError("block 5 is damaged")
+        return number, transfers.current().config.tries, os.getpid()
+
+    with transfers.attempts(transfers.StorageConfig(tries=3)):
+        results = map_tasks(work, range(6), "block")
+        numbers, tries, processes = zip(*(next(results) for _ in range(5)), strict=True)
+    assert (numbers, set(tries), os.getpid() in processes) == ((0, 1, 2, 3, 4), {3}, False)
+    with pytest.raises(UserError, match=r"^block 5 is damaged$"):
+        next(results)
+
+
+def test_a_turn_may_handle_several_calls(chain, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.engine._MANY_CALLS", 1)
+    progress = run(chain, [Item("a"), Item("b")], [Item("c"), Item("d")], stages=("first", "second"), workers=2)
+    assert chain.block(1) == "['c:None', 'd:None'] [['c', 'c'], ['d', 'd']]"
+    assert (progress.decided, progress.outcomes) == (4, {"made": 4})

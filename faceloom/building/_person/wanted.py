@@ -21,7 +21,6 @@ from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.reviewed_people import as_found
 from faceloom.shards._people.names import EVERYBODY, tidy_name
-from faceloom.storage.location import is_remote
 
 _GENEROUS = 1.1
 """A face is skipped at this multiple of the distance at which two photos show two people."""
@@ -31,7 +30,7 @@ _MOST_TURN_DEG = 40
 
 def with_export(request: Request) -> Request:
     """``request`` for the trainer of the build's export, if it changes who is chosen. Else that would keep the others."""
-    if not request.person or request.target or is_remote(request.out) or not (request.export / RECORD).is_file():
+    if not request.person or request.target or not (request.export / RECORD).is_file():
         return request
     record = read_record(request.export)
     by_build = (record.caption, record.where, record.fps, record.pairs) == (CAPTION, None, None, None)
