@@ -20,7 +20,11 @@ def main() -> None:
     random = np.random.default_rng(0)
     full = np.array([random.permutation(SAMPLES) for _ in range(EPOCHS)])
     for size in (42, 256, 300):
-        plan = Plan([DatasetShape("0" * 64, tuple(np.bincount(np.arange(SAMPLES) // size).tolist()))], seed=0)
+        plan = Plan(
+            [DatasetShape("0" * 64, tuple(np.bincount(np.arange(SAMPLES) // size).tolist()))],
+            seed=0,
+            fixed_windows=False,
+        )
         ours = np.array([plan.at(position).sample for position in range(EPOCHS * SAMPLES)]).reshape(EPOCHS, SAMPLES)
         measures: dict[str, Callable[[np.ndarray], float]] = {
             "mean distance of a sample from its place in storage / N": _displacement,

@@ -93,7 +93,7 @@ def serving(dataset: Path, s3: Endpoint, delay_s: float = 0) -> Iterator[list[in
 
 def _train(fields: Sequence[str], node: int, nodes: int, steps: int, cache: str) -> list[str]:
     (dataset,) = open_datasets([URL], fields, DataConfig(cache=cache))
-    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0)
+    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0, fixed_windows=False)
     return _take(Loader([dataset], plan, nodes, rank=node, world=nodes, prefetch_mib=0), steps)
 
 

@@ -11,7 +11,7 @@ state = checkpoint["loader"] if checkpoint else None
 
 fields = ["latents/video_moments.safetensors", "face_tokens.npy", "flow.npy"]
 dataset = ShardedDataset(sys.argv[1], fields, resuming=state)
-plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0)
+plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0, fixed_windows=False)
 consumed = resume(state, plan) if state else 0
 
 # Every rank passes its own rank, and gets its share of each global batch.

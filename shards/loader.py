@@ -4,7 +4,7 @@ Every rank of a run creates a loader with the same plan. The loader's state is t
 same on all ranks. A run may resume from it with another number of ranks::
 
     dataset = ShardedDataset(root, fields, resuming=checkpoint["loader"] if checkpoint else None)
-    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0)
+    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed=0, fixed_windows=False)
     consumed = resume(checkpoint["loader"], plan) if checkpoint else 0
     with Loader([dataset], plan, global_batch=512, rank=rank, world=world, consumed=consumed) as loader:
         for batch in loader:

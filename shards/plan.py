@@ -6,7 +6,7 @@ plan: its digest, the seed and the number of consumed positions.
 
 **One dataset.** An epoch is a run of ``len(dataset)`` positions that has every sample exactly once. The shards that are
 not empty are permuted with the key (seed, epoch, digest). Consecutive shards in that order are a window: ``WINDOW_SHARDS``
-of them, or as many as have 4 096 samples on average, if that is more. The samples of a window are permuted among
+of them or, without ``fixed_windows``, at least enough for 4 096 samples. The samples of a window are permuted among
 themselves. So a reader needs only the indexes of one window, or of two while it goes from one to the next. No two epochs,
 seeds or datasets have the same order.
 
@@ -76,13 +76,14 @@ class Draw(NamedTuple):
 class Plan:
     """The sequence of samples described above. Several threads may use it. Its pickle has a few bytes per shard.
 
-    With ``fixed_windows``, a window has ``WINDOW_SHARDS`` shards however small they are, as in earlier versions.
+    With ``fixed_windows``, a window has ``WINDOW_SHARDS`` shards however small they are. That mixes worse, but is the
+    default, so that a program which stores only its position keeps its order.
     :func:`faceloom.shards.loader.resume` sets this as the run had it.
 
     Raises :class:`UserError` for a dataset without samples, and for a weight that is not positive or too small for a slot.
     """
 
-    def __init__(self, datasets: Sequence[DatasetShape], seed: int, fixed_windows: bool = False) -> None:
+    def __init__(self, datasets: Sequence[DatasetShape], seed: int, fixed_windows: bool = True) -> None:
         self.datasets = tuple(datasets)
         self.seed = seed
         self._fixed_windows = fixed_windows

@@ -38,7 +38,7 @@ def make_loader(
     rank, world = find_rank(options.pop("rank", None), options.pop("world", None))
     begun = state or {skipped.KEY: skipped.stored(table.record.checksum, group_by_part(table.left_out(scope)))}
     dataset = _LabelledDataset(table, fields, cache or (shared_cache() if is_remote(table.root) else None), begun)
-    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed)
+    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed, fixed_windows=False)
     consumed = resume(state, plan) if state else 0
     return Loader([dataset], plan, global_batch, rank=rank, world=world, consumed=consumed, **options)
 

@@ -44,7 +44,7 @@ def read_by_ranks(plan: Plan, consumed: int, global_batch: int, world: int, batc
 @given(shape=shapes, seed=seeds, first=st.integers(0, 10**6))
 def test_every_epoch_holds_every_sample_exactly_once(shape: DatasetShape, seed: int, first: int) -> None:
     total = sum(shape.shard_sizes)
-    plan = Plan([shape], seed)
+    plan = Plan([shape], seed, fixed_windows=bool(seed % 2))
     for epoch in (first, first + 1):
         found = draws(plan, epoch * total, (epoch + 1) * total)
         assert sorted(draw.sample for draw in found) == list(range(total))
@@ -135,7 +135,7 @@ def test_another_epoch_is_another_order() -> None:
 
 
 def test_another_epoch_has_other_windows() -> None:
-    shards = np.array(order(Plan([BASE], 0, fixed_windows=True), 1600)) // 20
+    shards = np.array(order(Plan([BASE], 0), 1600)) // 20
     assert set(shards[:320]) != set(shards[800:1120])
 
 
@@ -144,7 +144,7 @@ def agreement(one: list[int], other: list[int]) -> float:
 
 
 def test_only_a_window_of_shards_is_read_at_a_time() -> None:
-    shards = np.array(order(Plan([BASE], 0, fixed_windows=True), 800)) // 20
+    shards = np.array(order(Plan([BASE], 0), 800)) // 20
     groups = [set(shards[start : start + WINDOW_SHARDS * 20]) for start in range(0, 800, WINDOW_SHARDS * 20)]
     assert [len(group) for group in groups] == [16, 16, 8]
     assert not groups[0] & groups[1]
@@ -152,7 +152,7 @@ def test_only_a_window_of_shards_is_read_at_a_time() -> None:
 
 
 def test_within_a_window_the_samples_of_its_shards_are_mixed() -> None:
-    first = np.array(order(Plan([BASE], 0, fixed_windows=True), WINDOW_SHARDS * 20)) // 20
+    first = np.array(order(Plan([BASE], 0), WINDOW_SHARDS * 20)) // 20
     assert 0.02 < np.mean(first[:-1] == first[1:]) < 0.12  # 1/16 by chance
 
 
@@ -265,6 +265,8 @@ def test_the_order_is_the_one_it_always_was(plan: Plan, start: int, golden: str)
     quotas = {1: [4096], 2: [3321, 775]}[len(plan.datasets)]
     parts = [[shape.digest, shape.shard_sizes, quota] for shape, quota in zip(plan.datasets, quotas, strict=True)]
     released = hashlib.sha256(json.dumps([1, 16, 4096, parts]).encode()).hexdigest()
+    assert plan.digest == released
+    plan = Plan(plan.datasets, plan.seed, fixed_windows=False)
     assert plan.digest != released
     assert resume({"digest": released, "seed": plan.seed, "consumed": start}, plan) == start
     plan = pickle.loads(pickle.dumps(plan))  # noqa: S301
@@ -275,13 +277,16 @@ def test_the_order_is_the_one_it_always_was(plan: Plan, start: int, golden: str)
 
 @pytest.mark.parametrize(("size", "shards"), [(1, 4096), (42, 98), (256, 16), (300, 16)])
 def test_a_batch_is_drawn_from_at_least_4096_samples(size: int, shards: int) -> None:
-    drawn = np.array(order(Plan([DatasetShape("a", (size, 0) * 3 * shards)], 0), size * shards)) // size
+    drawn = (
+        np.array(order(Plan([DatasetShape("a", (size, 0) * 3 * shards)], 0, fixed_windows=False), size * shards))
+        // size
+    )
     assert len(set(drawn)) == shards
     assert len(set(drawn[:512])) > 0.95 * min(shards, 512)
 
 
 def test_the_order_of_small_shards_never_changes() -> None:
-    plan = Plan([DatasetShape("a", (42, 0, 17) * 200)], 0)
+    plan = Plan([DatasetShape("a", (42, 0, 17) * 200)], 0, fixed_windows=False)
     found = json.dumps([plan.digest, order(plan, 15_000)])
     assert hashlib.sha256(found.encode()).hexdigest()[:32] == "3ae49a81684f38b1a79f22f73d075f14"
 

@@ -234,7 +234,7 @@ def test_a_run_that_began_with_fixed_windows_keeps_them(
     monkeypatch.setattr("faceloom.shards.plan.WINDOW_SHARDS", 1)
     begun = replace(job(dataset, tmp_path, resume=True, stages=[MOTION | {"steps": 2}]), held_out=None)
     with monkeypatch.context() as earlier:
-        earlier.setattr("faceloom.training.batches.datasets.Plan", functools.partial(Plan, fixed_windows=True))
+        earlier.setattr("faceloom.training.batches.datasets.Plan", lambda shapes, seed, **_: Plan(shapes, seed))
         earlier.setattr(Stage, "step", functools.partialmethod(stopped_step, Stage.step, 0, 0))
         assert not train(begun)
     assert train(begun)  # it refuses a plan with another digest

@@ -61,7 +61,7 @@ class TrainingData:
         if len(shapes) < len(roots):
             empty = next(str(root) for root, each in zip(roots, self.datasets, strict=True) if not len(each))
             raise UserError(f"{empty} holds no samples to train on; curate more footage, or leave this dataset out")
-        self.plan = Plan(shapes, recipe.seed)
+        self.plan = Plan(shapes, recipe.seed, fixed_windows=False)
         """The order of the samples. Resuming needs its digest and seed (:func:`faceloom.shards.loader.resume`)."""
         self.drawings = {"backend": made[0].backend, **made[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
