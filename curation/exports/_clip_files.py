@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._mirror import OUTCOMES
 from faceloom.curation.exports._references.losing import LOST
 from faceloom.curation.exports._storage import find_bytes
@@ -125,11 +126,15 @@ def recover(out: Path, target: Target, *, always: bool = False) -> None:
     """If a remote export has the mark, or ``always``, put each file where its row says, and delete the others."""
     if not is_remote(out) or not (always or find_bytes(out / _MARK)):
         return
-    places = dict.fromkeys(_find_clips(out, outcome="exported", message=LOST), "")
-    places |= dict.fromkeys(_find_clips(out, stage=SET_ASIDE), f"{ASIDE}/")
+    listed = ClipIds(_find_clips(out, outcome="exported", message=LOST))
+    aside = set(_find_clips(out, stage=SET_ASIDE))
+
+    def find_place(clip: str, name: str) -> str | None:
+        return f"{ASIDE}/{name}" if clip in aside else name if clip in listed else None
+
     for root, prefix in ((out, ""), (out / ASIDE, f"{ASIDE}/")):
-        astray = ((clip, name) for clip, name in list_files(root, target) if places.get(clip) != prefix)
-        move_files(out, [(prefix + name, places[clip] + name if clip in places else None) for clip, name in astray])
+        places = ((prefix + name, find_place(clip, name)) for clip, name in list_files(root, target))
+        move_files(out, [(name, place) for name, place in places if name != place])
     delete_file(out / _MARK)
 
 

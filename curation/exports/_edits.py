@@ -12,13 +12,7 @@ from faceloom.curation.exports._recipes import MUSUBI_LISTS
 from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files
 from faceloom.curation.exports.outcomes import exported_clips
 from faceloom.curation.exports.targets import Target
-from faceloom.shards._format.storage import (
-    file_names,
-    move_file,
-    read_bytes,
-    remove_files,
-    write_atomic,
-)
+from faceloom.shards._format.storage import move_file, read_bytes, remove_files, write_atomic
 from faceloom.storage.location import is_remote
 
 COPIES = "*.edited-[0-9]*"
@@ -56,7 +50,7 @@ def keep_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[P
     try:
         rows = (row for path, data in contents.items() for row in _rows(path, data))
         listed = ((PurePath(row[columns[0]]).stem, row[columns[1]]) for row in rows)
-        if not contents or sorted(map(hash, listed)) == sorted(map(hash, exported_clips(out, parts))):
+        if not contents or sum(map(hash, listed)) == sum(map(hash, exported_clips(out, parts))):
             return []
     except (ValueError, KeyError, TypeError):
         pass  # Faceloom wrote no such list
@@ -101,8 +95,8 @@ def _root(out: Path) -> bytes:
 
 
 def _copy(out: Path, file: Path) -> Path:
-    names, taken = (f"{file.name}.edited-{number}" for number in count(1)), file_names(out)
-    copy = out / next(name for name in names if name not in taken)
+    names = (out / f"{file.name}.edited-{number}" for number in count(1))
+    copy = next(name for name in names if find_bytes(name) is None)
     write_atomic(copy, read_bytes(file))
     return copy
 

@@ -1,6 +1,6 @@
 """Removes from an export what was taken down from its dataset. No source is read, and no video is cut."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.exports._clip_files import recover, remove_files
+from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._edits import COPIES
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._references.losing import clips_that_lose, marked_as_lost
@@ -57,7 +58,7 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
     out_still = _values(read_left_out(dataset), "clip_id")
     losing = clips_that_lose(dataset, out, parts)
     ids = kept_samples(dataset, parts, pa.schema({"clip_id": pa.string()})) if ASIDE in file_names(out) else ()
-    samples = {clip for table in ids for clip in _values(table, "clip_id")}
+    samples = ClipIds(clip for table in ids for clip in _values(table, "clip_id"))
     done = committed_parts(out, parts)
     for (part, rows), (_, stored) in zip(
         _read_fragments(out, done), fragments(dataset, list(COLUMNS), done), strict=True
@@ -83,7 +84,7 @@ def find_losses(dataset: Path, out: Path, target: Target, parts: int) -> list[Lo
     return losses
 
 
-def _bereft_aside(rows: pa.Table, samples: Collection[str]) -> set[str]:
+def _bereft_aside(rows: pa.Table, samples: ClipIds) -> set[str]:
     """The clips that are set aside and among ``samples``, while their reference image or voice is from none of these."""
     return {
         row["clip_id"]
@@ -128,7 +129,7 @@ def remove_uncommitted(out: Path, target: Target, parts: int) -> None:
         recover(out, target, always=True)
         return
     tables = _read_fragments(out, committed_parts(out, parts), ["clip_id"])
-    known = {clip for _, rows in tables for clip in _values(rows, "clip_id")}
+    known = ClipIds(clip for _, rows in tables for clip in _values(rows, "clip_id"))
     remove_files(out, target, lambda clip: clip not in known, packed=False)
 
 

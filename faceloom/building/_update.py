@@ -5,6 +5,7 @@ from pathlib import Path
 
 from faceloom.building._takedown import Beside
 from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._edits import is_moved
 from faceloom.curation.exports._frames import as_option
 from faceloom.curation.exports.display import empty_note
@@ -60,15 +61,15 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
 
 
 def _updated(plan: ExportPlan, address: str | None, unchanged: str = "the export was up to date") -> list[str]:
-    before = {clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts))}
+    before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
     cut = not _finish_without_cutting(plan)
     if cut:
         _cut(plan, address)
-    after = {clip for clip, _ in exported_clips(plan.out, range(plan.parts))}
+    after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
     tables = read_outcomes(plan.out, plan.parts) if cut else ()
     failed = [row for table in tables for row in table.to_pylist() if row["outcome"] == "failed"]
     return [
-        plan._followed.summary(len(after - before), len(before - after)) or unchanged,
+        plan._followed.summary(after.count_outside(before), before.count_outside(after)) or unchanged,
         *plan._followed.notes(plan.target),
         *failure_lines(failed, "source_key"),
         *([] if after else empty_note(read_outcomes(plan.out, plan.parts))),
