@@ -250,10 +250,6 @@ class BlockAnalysis:
         groups = (self._files[name].metadata.row_group(group) for name in own for group in own[name])
         return sum(group.column(at).total_compressed_size for group in groups for at in range(group.num_columns))
 
-    def table_names(self, clip_id: str) -> set[str]:
-        """The tables that have rows of one clip."""
-        return set(self._groups.get(clip_id, ()))
-
     def write_without(
         self,
         clip_ids: Collection[str],

@@ -147,6 +147,7 @@ def remove_strays(root: Path, survey: Survey | None = None) -> None:
     with _explained(root):
         _remove_uncommitted(root)
         remove_stale(root, survey.record)
+        erase_blocks(root, set(range(len(survey.record.ledger))) - survey.committed)  # fragments deleted by hand
         if survey.thorough:  # a backup may have brought back a volume from before a takedown
             erase_blocks(root, survey.rewritten)
         remove_untrusted(survey)

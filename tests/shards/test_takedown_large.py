@@ -152,3 +152,9 @@ def test_verify_reads_the_fragments_and_the_catalogue(root):
     shutil.copy(first, third)
     named = {problem.file for problem in verify(root)}
     assert named == {"ledger/part-00001.parquet", f"catalogue/{second.name}", f"catalogue/{third.name}"}
+
+
+def test_the_catalogue_loses_a_block_whose_fragment_was_deleted(root):
+    (root / "ledger/part-00000.parquet").unlink()
+    take([root], Request(sources=("talk.mp4",)))
+    assert not has_her(root / "catalogue")
