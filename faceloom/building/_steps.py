@@ -9,8 +9,7 @@ from typing import ParamSpec, TypeVar
 from rich.console import Console
 from rich.status import Status
 
-from faceloom.host._plural import counted
-from faceloom.runtime.progress import _PLAIN_EVERY_S
+from faceloom.host._counting import Throttle, format_count
 
 logger = getLogger("faceloom.build")
 
@@ -49,12 +48,12 @@ class StepDisplay:
     def __init__(self, console: Console, hidden: Collection[Step] = ()) -> None:
         self._console = console
         self._shown = [step for step in Step if step not in hidden]
-        self._name, self._printed_s, self._spun_s, self._counted_s = "", 0.0, 0.0, 0.0
+        self._name, self._throttle, self._spun_s = "", Throttle(), 0.0
         self._spinner: Status | None = None
 
     def announce(self, step: Step) -> None:
         """Say that ``step`` begins."""
-        self._name, self._printed_s, self._spinner = step.value, time.monotonic(), None
+        self._name, self._throttle, self._spinner = step.value, Throttle(), None
         if step in self._shown:
             self._print(f"step {self._shown.index(step) + 1} of {len(self._shown)}: {step.value}")
 
@@ -70,15 +69,11 @@ class StepDisplay:
 
     def count(self, done: int, total: int | None, unit: str = "block") -> None:
         """Show how far the current step is: in the log every 10 s, and beside its spinner or else as a line."""
-        now = time.monotonic()
-        if done == 1 and now - self._counted_s >= _PLAIN_EVERY_S:  # a short loop after long work is no news
-            self._printed_s = now
-        self._counted_s, is_due = now, now - self._printed_s >= _PLAIN_EVERY_S
+        now, is_due = time.monotonic(), self._throttle.is_due(done)
         if not is_due and (self._spinner is None or now - self._spun_s < _SPINNER_EVERY_S):
             return
-        text = f"{self._name}: {counted(done, unit) if total is None else f'{done} of {counted(total, unit)}'}"
+        text = f"{self._name}: {format_count(done, total, unit)}"
         if is_due:
-            self._printed_s = now
             logger.info("%s", text, extra={"step": self._name, "done": done, "total": total, "unit": unit})
         if self._spinner is None:
             self._print(text)

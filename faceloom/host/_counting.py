@@ -1,10 +1,14 @@
 """Lets a long loop show how far it is, without knowing who displays that."""
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TypeVar
 
+from faceloom.host._plural import counted
+
+_EVERY_S = 10.0
 _T = TypeVar("_T")
 Display = Callable[[int, int | None, str], None]
 """Gets the number that is done, the total if it is known, and the unit in the singular."""
@@ -29,3 +33,23 @@ def counting(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
         yield item
         if display is not None:
             display(done, total, unit)
+
+
+def format_count(done: int, total: int | None, unit: str) -> str:
+    """Such as ``3 of 30 blocks``."""
+    return counted(done, unit) if total is None else f"{done} of {counted(total, unit)}"
+
+
+class Throttle:
+    """Lets a count through every 10 s."""
+
+    def __init__(self) -> None:
+        self._shown_s = self._counted_s = time.monotonic()
+
+    def is_due(self, done: int) -> bool:
+        """Call it for every count."""
+        before_s, self._counted_s = self._counted_s, time.monotonic()
+        if self._counted_s - self._shown_s < _EVERY_S:
+            return False
+        self._shown_s = self._counted_s
+        return done > 1 or self._counted_s - before_s < 1  # a new loop after other work may be over at once

@@ -300,7 +300,9 @@ def _remove_uncommitted(root: Path) -> None:
         layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}
         for layer, folder in layers.items()
     }
-    unfinished = not DatasetRecord.load(root).in_work(root).complete
+    record = DatasetRecord.load(root).in_work(root)
+    # The user may have deleted a fragment, so that the next run decides its block again.
+    unfinished = not record.complete or (not record.repacked and len(committed[BASE_LAYER]) < len(record.ledger))
     folders = {kind.name for kind in KINDS if kind.by_block} & file_names(root)
     for folder in (root, *(root / name for name in sorted(folders))):
         remove_temporaries(folder)

@@ -154,7 +154,8 @@ def test_verify_reads_the_fragments_and_the_catalogue(root):
     assert named == {"ledger/part-00001.parquet", f"catalogue/{second.name}", f"catalogue/{third.name}"}
 
 
-def test_the_catalogue_loses_a_block_whose_fragment_was_deleted(root):
+def test_nothing_stays_of_a_block_whose_fragment_was_deleted(root):
     (root / "ledger/part-00000.parquet").unlink()
     take([root], Request(sources=("talk.mp4",)))
     assert not has_her(root / "catalogue")
+    assert not list(root.rglob("part-00000.*"))

@@ -7,27 +7,28 @@ from faceloom.curation._lengths import _READERS, uses_cluster
 from faceloom.curation._pieces import count_block_pieces
 from faceloom.runtime._tasks import _MOST_AT_ONCE
 from faceloom.runtime.engine import _WRITERS_PER_NODE
+from faceloom.shards._format.storage import _CONNECTIONS
 
-# Measured CPU seconds.
-PLAN_S_PER_FILE = 0.0001
+# Measured CPU seconds. `python -m bench.scale` prints most of them.
+PLAN_S_PER_FILE = 0.00032
 """In the driver: listing and planning."""
 REMOTE_LISTING_S_PER_FILE = 0.00044
 LENGTH_S_PER_FILE = 0.003
 DISPATCH_S_PER_CALL = 0.0013
 """In the driver, during curation. Each piece and each sample is a call."""
 WRITER_S_PER_GB = 6.1
-CLOSING_S_PER_SAMPLE = 0.002
+CLOSING_S_PER_SAMPLE = 0.00023
 """In the driver, after curation."""
-TASKS_S_PER_SAMPLE = 0.0005
+TASKS_S_PER_SAMPLE = 0.0022
 """On the cluster, after curation: the catalogue, and the searches for people and copies."""
 _CLOSING_TASKS = 8
 """The search for people has no more at once."""
 
 # Counted requests.
 LENGTH_REQUESTS_PER_FILE = 4
-WRITER_REQUESTS_PER_BLOCK = 24
-CLOSING_REQUESTS_PER_BLOCK = 45
-"""The driver is taken to wait for each of these in turn."""
+WRITER_REQUESTS_PER_BLOCK = 18
+CLOSING_REQUESTS_PER_BLOCK = 13
+"""Each task makes several at once. They are counted as if there were only one task."""
 
 # Assumptions.
 REQUEST_S = 0.02
@@ -84,7 +85,7 @@ def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
         "lengths": load.unread * length_s,
         "transfers": moved / STREAM_BYTES_PER_S / max(1.0, min(cores, load.pieces)),
         CLOSING: closing_s,
-        "requests": load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_S,
+        "requests": load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_S / _CONNECTIONS,
     }
     upload_s = load.dataset_bytes / STREAM_BYTES_PER_S + load.blocks * WRITER_REQUESTS_PER_BLOCK * REQUEST_S
     writing_s = load.dataset_bytes / 1e9 * WRITER_S_PER_GB + load.prompts_s + load.remote_out * upload_s

@@ -56,7 +56,7 @@ class Readings:
         ]
         if len(groups) > 1 and self._join is not None:
             self._join()
-        read = chain.from_iterable(map_tasks(partial(_read_files, self._read), groups, None))
+        read = chain.from_iterable(map_tasks(partial(_read_files, self._read, Path.cwd()), groups, None))
         for at, answer in zip(new, counting(read, len(new), "file"), strict=True):
             answers[at] = answer
         self._current = pa.table([keys, [each if isinstance(each, str) else None for each in answers]], _SCHEMA)
@@ -77,10 +77,13 @@ class Readings:
         return hashlib.blake2b(ascii((faceloom.__version__, version, question)).encode(), digest_size=16).digest()
 
 
-def _read_files(read: Callable[..., Any], questions: Sequence[Question]) -> list[str | OSError]:
+def _read_files(read: Callable[..., Any], here: Path, questions: Sequence[Question]) -> list[str | OSError]:
+    """Relative paths start ``here``, in the driver's folder."""
+
     def answer(question: Question) -> str | OSError:
+        path, *more = question
         try:
-            return json.dumps(read(*question))
+            return json.dumps(read(path if "://" in path else str(here / path), *more))
         except OSError as error:
             return error
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+import faceloom
 from faceloom.building._person.wanted import Wanted
 from faceloom.building._request import Request
 from faceloom.fingerprint import fingerprint
@@ -36,7 +37,7 @@ def remember_choice(request: Request, wanted: Wanted, lines: Sequence[str]) -> N
 def _hash(request: Request, wanted: Wanted) -> str:
     photos = [(given, [(photo.path, photo.sha256) for photo in some]) for given, some in wanted.photos.items()]
     return fingerprint(
-        revision=_REVISION,
+        code=[faceloom.__version__, _REVISION],
         dataset=DatasetRecord.load(request.dataset).checksum,
         people=hashlib.sha256(find_bytes(request.dataset, PEOPLE_NAME) or b"").hexdigest(),
         asked=ascii([str(request.out), request.person, wanted.ids, wanted.names, wanted.given, photos]),

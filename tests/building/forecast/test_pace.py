@@ -73,7 +73,7 @@ def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     one, many = (overhead.estimate_overhead(load, nodes, 128 * nodes) for nodes in (1, 16))
     # A block of 1 GB takes 6 s to write, 10 s to upload and 1 s of requests.
     assert many.busy_s["writers"] == pytest.approx(10_000 * 17 / 32)
-    assert many.added_s["requests"] == one.added_s["requests"] == pytest.approx(1000)
+    assert many.added_s["requests"] == one.added_s["requests"] == pytest.approx(1000 / 16)
     assert many.added_s["lengths"] < 600 < 3600 < one.added_s["lengths"]
     local = overhead.estimate_overhead(replace(load, fetched_bytes=0, remote_out=False), 1, 128)
     assert local.added_s["requests"] == local.added_s["transfers"] == local.busy_s["the network"] == 0
