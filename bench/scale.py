@@ -1,10 +1,10 @@
 """Does a build hold at 10 000 hours? The driver's time and memory, requests to the output, and a projection from them.
 
-    python -m bench.scale FOLDER [--samples 100000 1000000] [--calls 15000] [--blocks 2 6]
+    python -m bench.scale FOLDER [--samples 100000 1000000] [--calls 100000] [--blocks 2 6]
 
-The real ``build`` runs with stand-ins for the analysis: once, again with nothing new, and with 1 % more videos. The large
-runs decide a block per task, and a run of ``--calls`` samples measures the engine's own calls. Requests are counted in small
-real builds. FOLDER needs 14 GB for a million samples, and keeps each measurement, so the same command resumes.
+The real ``build`` runs with stand-ins for the analysis: once, again with nothing new, and with 1 % more videos. A build of
+``--calls`` samples goes through the engine. The builds of ``--samples`` decide a block per task. Requests are counted in
+small real builds. FOLDER needs 14 GB for a million samples, and keeps each measurement, so the same command resumes.
 """
 
 import argparse
@@ -43,14 +43,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--samples", type=int, nargs="+", default=[100_000, 1_000_000])
-    parser.add_argument("--calls", type=int, default=15_000)
+    parser.add_argument("--calls", type=int, default=100_000)
     parser.add_argument("--blocks", type=int, nargs=2, default=[2, 6])
     given = parser.parse_args()
     folder = given.folder
     if not (folder / "template.pickle").exists():
         subprocess.run([sys.executable, "-m", "bench.scale_build", folder, "analyse"], check=True)
     grown = [_grow(folder / str(samples), samples // _SAMPLES_PER_VIDEO + 1) for samples in given.samples]
-    calls = _build(folder / "calls", "first", given.calls // _SAMPLES_PER_VIDEO)
+    videos = given.calls // _SAMPLES_PER_VIDEO + 1
+    calls, more = _build(folder / "calls", "first", videos), _build(folder / "calls", "more", round(1.01 * videos))
+    print(f"1 % more ÷ the first run, through the engine: {_sum_cpu_s(more, 'list') / _sum_cpu_s(calls, 'list'):.3f}")
     requests = _measure(folder / "requests.json", "-m", "bench.scale_requests", "--blocks", *given.blocks)
     for name, counts in requests.items():
         print(f"{name}: {sum(counts.values()):g} requests per block: {counts}")

@@ -14,7 +14,7 @@ PLAN_S_PER_FILE = 0.00032
 """In the driver: listing and planning."""
 REMOTE_LISTING_S_PER_FILE = 0.00044
 LENGTH_S_PER_FILE = 0.003
-DISPATCH_S_PER_CALL = 0.0013
+DISPATCH_S_PER_CALL = 0.0027
 """In the driver, during curation. Each piece and each sample is a call."""
 WRITER_S_PER_GB = 6.1
 CLOSING_S_PER_SAMPLE = 0.00023
