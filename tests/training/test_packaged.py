@@ -40,7 +40,7 @@ def test_what_the_first_release_began_with_it_goes_on() -> None:
     encoding = layer_as_begun(load(EncodeConfig, "skyreels_a1"), {"layout": "contiguous49"})
     training = load(TrainConfig, "skyreels_a1", ["data.layout=contiguous49"])  # a run reads it from the layer
     found = {
-        "curate": fingerprint(config=curation.model_dump(mode="json", exclude={"run"})),
+        "curate": fingerprint(config=curation.model_dump(mode="json", exclude={"run": True, "storage": {"kept_mib"}})),
         "encode": fingerprint(**encoding.deciding),
         "train": fingerprint(**training.deciding),
     }
