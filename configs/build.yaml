@@ -5,6 +5,8 @@ extends: quick
 curate:
   video:
     piece_s: 60                  # default 0; long videos are decided in pieces, side by side
+    salvage: true                # default false; damage costs only its seconds
+    decomb: true                 # default false; combing is found in the picture
   edits:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
   character:
@@ -34,6 +36,8 @@ curate:
     own_turns: true              # default false; for a later export, since a sample alone is too short to judge sync
     fix_sync: true               # default false; audio that is out of sync is shifted
     max_unfixed_ms: 120          # default none
+  listing:
+    all_shapes: true             # default false; archives, playlists and videos without a suffix
   beside:
     captions: true               # default false; a text file with a video's name is its caption
     downloads: true              # default false; a download's .info.json gives its licence and address

@@ -30,6 +30,7 @@ from faceloom.curation._vision.shots import ShotConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
 from faceloom.curation.manifest._beside import BesideConfig
+from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.measure._loading.code import READY
 from faceloom.curation.measure._loading.own import Declaration, Own, configured, name_of
 from faceloom.curation.measure.base import Measure
@@ -155,6 +156,7 @@ class CurationConfig(Section):
     export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
     voice: VoiceConfig = Field(VoiceConfig(), exclude_if=lambda voice: voice == VoiceConfig())
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
+    listing: ListingConfig = Field(ListingConfig(), exclude_if=lambda listing: listing == ListingConfig())
     beside: BesideConfig = Field(BesideConfig(), exclude_if=lambda beside: beside == BesideConfig())
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()

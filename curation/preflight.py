@@ -196,7 +196,7 @@ def _prepare(
     record = DatasetRecord(
         complete=False,
         config=decided,
-        config_fingerprint=fingerprint(config=decided, fields=prints),
+        config_fingerprint=fingerprint(config=_without_listing(decided), fields=prints),
         fingerprints=prints,
         licences=_licences(manifest, clips, taken_down),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
@@ -231,6 +231,11 @@ def _prepare(
     return CurationPlan(
         config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before
     )
+
+
+def _without_listing(config: Mapping[str, Any]) -> dict[str, Any]:
+    """The record remembers what is listed, but no verdict depends on that."""
+    return {section: settings for section, settings in config.items() if section != "listing"}
 
 
 def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]:
@@ -486,7 +491,9 @@ def inside_noise(config: MotionConfig) -> list[str]:
 def _fingerprints(config: CurationConfig) -> dict[str, str]:
     """One hash per group of fields, over everything that decides them: revision of the code, configuration and weights."""
     # A new section counts, unless it is named here.
-    choice = config.model_dump(mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies"})
+    choice = config.model_dump(
+        mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies", "listing"}
+    )
     landmarker = sha256_of("face_landmarker")
     detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
@@ -646,7 +653,7 @@ def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> N
                 f"the measure {name} has changed since {out} was begun (its {' and '.join(changed)}); undo the change, or "
                 "choose another --out"
             )
-    changes = differences(before.config, now.config)
+    changes = differences(_without_listing(before.config), _without_listing(now.config))
     old, new = _unsized(before.manifest), now.manifest
     if new.sha256 == old.sha256 and new.clips <= old.clips and not old.earlier and not kept_out(out):
         changes += differences(old.model_dump(), new.model_dump(), "manifest")

@@ -104,6 +104,19 @@ class ManifestSummary(Record):
         return min(self.block_clips, self.clips - before)
 
 
+class _Revision(Record):
+    """Clips that are decided again, in new blocks and under new ids. Their earlier rows stay, but do not count."""
+
+    sources: tuple[str, ...] = ()
+    """The hashes of the sources whose clips are all decided again."""
+    clips: tuple[str, ...] = ()
+    """Other clips that are decided again, by the ids that they have without a revision."""
+    replaced: tuple[str, ...] = ()
+    """The ids of the ledger's rows that no longer count, further windows included."""
+    parts: tuple[int, ...] = ()
+    """The blocks of these rows."""
+
+
 class DatasetRecord(SealedRecord):
     """``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
 
@@ -124,6 +137,8 @@ class DatasetRecord(SealedRecord):
     """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
+    revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
+    """What was decided again, oldest first."""
 
     @property
     def repacked(self) -> bool:

@@ -52,6 +52,10 @@ class VideoConfig(Section):
     piece_frames: int = Field(0, ge=0, le=100_000, exclude_if=lambda frames: frames == 0)
     """With ``piece_s``: the exact number of analysed frames in a piece, in place of a whole number of windows. A build with
     ``--reuse`` sets this if its windows would give other pieces than those that were analysed."""
+    salvage: bool = Field(False, exclude_if=lambda salvage: not salvage)
+    """Whether damage in a file costs only its seconds, up to the next clean keyframe."""
+    decomb: bool = Field(False, exclude_if=lambda decomb: not decomb)
+    """Whether combing and telecine are looked for in the picture, whatever the file's flags say."""
 
 
 _LONGEST_H = 12

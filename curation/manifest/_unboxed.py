@@ -24,7 +24,7 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     if not (tables := list(fragments)):
         return []
     listed = pa.concat_tables(
-        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY if name != "box")})
+        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY[:4])})
         for _, rows in manifest._rows(None, ["clip_id", *_IDENTITY])
     )
     ledger = pa.concat_tables(tables, promote_options="default")

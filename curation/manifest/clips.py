@@ -41,6 +41,7 @@ SCHEMA = pa.schema(
         pa.field("audio_path", pa.string()),
         pa.field("box", pa.list_(pa.float64())),
         pa.field("may_show", pa.string()),
+        pa.field("revision", pa.int32()),
     ]
 )
 
@@ -80,6 +81,8 @@ class Clip:
     """A person who is named for the source, but need not be the one that this clip shows."""
     audio_path: str | None = None
     """Where the source's audio lies, if that is a file of its own. It begins with the first frame."""
+    revision: int | None = None
+    """The number of the dataset's revision, from 1, in which the clip is decided again."""
 
     def __post_init__(self) -> None:
         if self.box is not None:
@@ -87,22 +90,30 @@ class Clip:
 
     @property
     def clip_id(self) -> str:
-        """16 hex digits: a hash of dataset, source key, span and box. It stays when data moves or is ingested again."""
-        return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box)
+        """16 hex digits: a hash of dataset, source key, span, box and revision. It stays when data moves."""
+        return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box, self.revision)
 
 
-_IDENTITY = ("dataset", "source_key", "t0_s", "t1_s", "box")
+_IDENTITY = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
 
 
-def _make_id(dataset: str, source_key: str, t0_s: float, t1_s: float | None, box: Sequence[float] | None = None) -> str:
+def _make_id(
+    dataset: str,
+    source_key: str,
+    t0_s: float,
+    t1_s: float | None,
+    box: Sequence[float] | None = None,
+    revision: int | None = None,
+) -> str:
     # float(), because the manifest returns the span as a float: 2 and numpy's 2.0 must give the id of 2.0.
     identity = f"{dataset}\0{source_key}\0{float(t0_s)!r}\0{None if t1_s is None else float(t1_s)!r}"
     identity += "" if box is None else f"\0{tuple(box)!r}"
+    identity += f"\0revision {revision}" if revision else ""
     return hashlib.blake2b(identity.encode(), digest_size=8).hexdigest()
 
 
 def _make_ids(columns: Iterable[pa.Array]) -> pa.Array:
-    """The ids of clips with these columns of :data:`_IDENTITY`, with or without the box."""
+    """The ids of clips with the first columns of :data:`_IDENTITY`, four at least."""
     return pa.array(list(map(_make_id, *(column.to_pylist() for column in columns))), pa.string())
 
 

@@ -35,7 +35,13 @@ def as_meant(rows: pa.RecordBatch, field: pa.Field, place: Callable[[int], str])
     column = rows[field.name]
     if column.type == field.type and not _has_gaps(column, field):
         return column
-    parse = {pa.string(): _text, pa.float64(): _seconds, pa.bool_(): _truth, pa.list_(pa.float64()): _box}[field.type]
+    parse = {
+        pa.string(): _text,
+        pa.int32(): _whole,
+        pa.float64(): _seconds,
+        pa.bool_(): _truth,
+        pa.list_(pa.float64()): _box,
+    }[field.type]
     no_value = _NO_VALUE if field.nullable else ("",)
     values = []
     for number, value in enumerate(column.to_pylist()):
@@ -79,6 +85,12 @@ def _seconds(value: object) -> float:
     if isinstance(value, int | float | Decimal) and math.isfinite(value):
         return float(value)
     raise ValueError("is not a time in seconds")
+
+
+def _whole(value: object) -> int:
+    if not (text := _text(value)).isdecimal() or len(text) > 9:
+        raise ValueError("is not a whole number")
+    return int(text)
 
 
 def _truth(value: object) -> bool:

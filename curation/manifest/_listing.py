@@ -1,0 +1,14 @@
+"""The settings for what counts as footage in a folder."""
+
+from pydantic import Field
+
+from faceloom.config import Section
+
+
+class ListingConfig(Section):
+    """What ``faceloom build`` lists. Unlike other settings, these may change after a build has begun."""
+
+    all_shapes: bool = False
+    """Whether archives, HLS playlists, videos without a suffix and captions in a sibling folder are read."""
+    frames_fps: float | None = Field(None, ge=1, le=1000)
+    """The frame rate at which folders of numbered frames are read as videos. Without one, they are not read."""
