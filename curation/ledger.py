@@ -52,6 +52,7 @@ SCHEMA = pa.schema(
         pa.field("message", pa.string()),
         pa.field("decoder", pa.string()),
         pa.field("audio_unused", pa.string()),
+        pa.field("file_checksum", pa.string()),
         pa.field("shard_sample", pa.int32()),
         *statistic_fields(STATISTICS.values()),
         pa.field("leap_marks", pa.list_(pa.float64())),
@@ -109,6 +110,8 @@ class Decision:
     """There, too, in the driver: Ray's reference to the tables of the clip's analysis."""
     _audio_unused: str | None = None
     """There, too: why the clip's audio file was not read."""
+    _file_checksum: str | None = None
+    """Of the files that were judged; None if the video could not be fetched, or changed meanwhile."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -124,6 +127,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         **vars(outcome),
         "decoder": decision.decoder,
         "audio_unused": decision._audio_unused,
+        "file_checksum": decision._file_checksum,
         "shard_sample": shard_sample,
         **decision.statistics,
         "leap_marks": decision.leap_marks,

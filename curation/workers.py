@@ -7,6 +7,7 @@ frames.
 
 import traceback
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
@@ -21,7 +22,7 @@ from faceloom.curation._cut.finish import CannotLoad, FlowTools, LateFlowTools, 
 from faceloom.curation._measure_pool import ask, patience_s
 from faceloom.curation._pipeline.allowance import extra_s, refuse_long
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._pipeline.fetch import LocalSource, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import Reuse
 from faceloom.curation._select.candidates import Candidate
@@ -29,7 +30,7 @@ from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
 from faceloom.curation.footage._audio_file import UnpairedError, has_only_audio
-from faceloom.curation.footage.video import NoVideoStreamError, Probe
+from faceloom.curation.footage.video import NoVideoStreamError, Probe, VideoError
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
@@ -47,7 +48,7 @@ from faceloom.weights.node_models import bring_to_node
 class FaceWork:
     """The work of the face pool, on the CPU: everything from the probe to the sample's video."""
 
-    _opened: tuple[LocalSource, Probe | None, StepClock] | None = None
+    _opened: tuple[LocalSource, StepClock] | None = None
     """The clip that :meth:`allowance_s` opened. :meth:`decide` then need not fetch the file and read its container again."""
 
     _clip: Clip
@@ -82,7 +83,7 @@ class FaceWork:
         """
         clock = StepClock()
         source = self._sources.open(clip)
-        self._opened = source, None, clock
+        self._opened = source, clock
         try:
             path = source.path(clock)
             with clock.step("probe"):
@@ -91,7 +92,6 @@ class FaceWork:
             allowed_s = extra_s(clip, probed, self._config) + patience_s(self._config)
         except Exception:
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
-        self._opened = source, probed, clock
         return clock.wall_s.get("fetch", 0.0) + allowed_s
 
     def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
@@ -101,7 +101,7 @@ class FaceWork:
     def _decisions(self, clip: Clip) -> Iterator[tuple[Decision, Draft | None]]:
         opened, self._opened = self._opened, None
         if opened is None or opened[0].clip != clip:
-            opened = self._sources.open(clip), None, StepClock()
+            opened = self._sources.open(clip), StepClock()
         try:
             for decision, draft in self._decide(*opened):
                 yield decision if decision.window else replace(decision, retries=opened[0].retries), draft
@@ -123,16 +123,17 @@ class FaceWork:
         worn = resident_mib() > face_pool(self._config).recycle_mib
         yield [replace(decision, worn=worn) for decision in decisions]
 
-    def _decide(
-        self, source: LocalSource, probed: Probe | None, clock: StepClock
-    ) -> Iterator[tuple[Decision, Draft | None]]:
+    def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
         clip, config = source.clip, self._config
-        pipeline = store = reuse = unused = None
+        pipeline = store = reuse = unused = checksum = None
         self._clip, self._analysis = clip, None
         try:
             path = source.path(clock)
             with clock.step("probe"):
-                probed = probed or self._sources.probe(path)
+                checksum = source.read_checksum(clock)
+                with suppress(FetchError):  # it is raised again if the audio is needed
+                    checksum = self._sources.add_audio_checksum(clip, checksum, clock)
+                probed = self._sources.probe(path)
                 if config.video.piece_s:
                     refuse_long(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)
@@ -148,18 +149,32 @@ class FaceWork:
                 selection = Selection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, config))
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             outcome = selection.rejected or _failure(clip, clock, error, source.told)
+        if changed := self._fail_if_changed(clip, clock):
+            outcome, selection, pipeline, checksum = changed, Selection(), None, None
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
         row = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks)
+        row = replace(row, _file_checksum=checksum)
         first = replace(row, stretches=selection.stretches, _reuse=reuse, _audio_unused=unused)
         if outcome is not None:
             yield _decided(first, outcome, selection.statistics, selection.window, clock), None
         for number, chosen in enumerate(selection.chosen if outcome is None else ()):
             assert pipeline is not None
             own = replace(row, of_clip=clip.clip_id, window=number, _reuse=reuse and Reuse()) if number else first
-            yield _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
+            decision, draft = _cut(pipeline, chosen, own, StepClock() if number else clock, source.told)
+            if changed := self._fail_if_changed(clip, clock):
+                decision, draft = replace(decision, outcome=changed, _file_checksum=None), None
+            yield decision, draft
         if pipeline is not None and config.run.store_analysis:
             self._analysis = pipeline.analysis()
+
+    def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
+        """The failure that replaces any other outcome if the files are no longer what their checksum says."""
+        try:
+            self._sources.refuse_changed()
+        except VideoError as error:
+            return _failure(clip, clock, error)
+        return None
 
     def _with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> tuple[Probe, str | None]:
         """``probed`` with the clip's audio file; or without, and why. The pictures are of use either way."""

@@ -4,8 +4,12 @@ import hashlib
 import os
 import re
 import secrets
+import stat
+from contextlib import closing, suppress
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path, PurePosixPath
+from typing import NamedTuple
 
 import google_crc32c
 import ray
@@ -33,6 +37,20 @@ class TooLargeError(VideoError):
     """A remote file is larger than ``storage.source_mib``."""
 
 
+class SourceChangedError(VideoError):
+    """The file is not the one that was judged, or has changed while it was read."""
+
+
+class _Version(NamedTuple):
+    """What the file system knows of a file. It changes whenever the bytes do."""
+
+    path: str
+    size: int
+    written_ns: int
+    inode: int
+    touched_ns: int
+
+
 class LocalSource:
     """The file of ``clip`` on this machine.
 
@@ -45,6 +63,7 @@ class LocalSource:
         self._attempts = Attempts(config)
         self._copy: Path | None = None
         self._error: Exception | None = None
+        self._seen: tuple[_Version, str] | None = None
 
     @property
     def retries(self) -> int:
@@ -72,6 +91,22 @@ class LocalSource:
                 raise
             offer_copy(self.clip.path, self._copy)
         return str(self._copy)
+
+    def read_checksum(self, clock: StepClock) -> str:
+        """``size:crc32c`` of the file: enough to notice a change, and as fast as reading. Raises like :meth:`path`."""
+        self._seen = _look_at(self.path(clock))
+        return self._seen[1]
+
+    def refuse_changed(self) -> None:
+        """Raise :class:`SourceChangedError` if the file was written since :meth:`read_checksum`."""
+        if self._seen is None or self._copy is not None:
+            return
+        then, checksum = self._seen
+        now = _version(then.path)
+        if now is None or now.written_ns != then.written_ns or _look_at(then.path)[1] != checksum:
+            raise SourceChangedError(
+                f"{self.clip.path} has changed while it was read; run the build again once the file is complete"
+            )
 
     def told(self, text: str) -> str:
         """``text`` with the name of the file instead of that of its copy, and without secrets."""
@@ -107,6 +142,12 @@ def remote_source(clip: Clip) -> str | None:
     return clip.path if _is_url(clip.path) else None
 
 
+def read_checksum(clip: Clip, storage: StorageConfig) -> str:
+    """The ``file_checksum`` that a worker would record for ``clip`` now. Raises the errors of :meth:`LocalSource.path`."""
+    with closing(_Sources(storage)) as sources:
+        return sources.add_audio_checksum(clip, sources.open(clip).read_checksum(StepClock()), StepClock())
+
+
 def _name_in_run(url: str) -> str:
     """A name for the copy of ``url`` that only this run uses, because the file may change before the next."""
     if not ray.is_initialized():
@@ -121,17 +162,17 @@ class _Sources:
     def __init__(self, config: StorageConfig) -> None:
         self._config = config
         self._last: LocalSource | None = None
-        self._probed: tuple[tuple[object, ...], Probe] | None = None
-        self._identity: tuple[object, str] | None = None
+        self._probed: tuple[_Version, Probe] | None = None
         self._audio: LocalSource | None = None
         self._paired: tuple[Probe, object, Probe] | None = None
-        self._audio_identity: tuple[object, str] | None = None
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
         last = self._last
         if last is not None and last.clip.path == clip.path and last._copy is not None and last._copy.exists():
             last.clip, last._attempts.retries = clip, 0
+            if self._audio is not None and self._audio._copy is None:
+                self._close_audio()
             return last
         self.close()
         self._last = LocalSource(clip, self._config)
@@ -153,10 +194,7 @@ class _Sources:
         """
         if clip.audio_path is None:
             return probed
-        last = self._audio
-        if last is None or last.clip.path != clip.audio_path or last._copy is None or not last._copy.exists():
-            self._close_audio()
-            last = self._audio = LocalSource(replace(clip, path=clip.audio_path), self._config)
+        last = self._open_audio(clip, clip.audio_path)
         try:
             path = last.path(clock)
         except VideoError as error:
@@ -170,15 +208,21 @@ class _Sources:
                 raise UnpairedError(f"{clip.audio_path} {error}") from None
         return self._paired[2]
 
+    def add_audio_checksum(self, clip: Clip, checksum: str, clock: StepClock) -> str:
+        """``checksum``, then ``+`` and the checksum of the clip's audio file if that exists, whether it fits or not."""
+        if clip.audio_path is not None:
+            with suppress(VideoError):
+                return f"{checksum}+{self._open_audio(clip, clip.audio_path).read_checksum(clock)}"
+        return checksum
+
     def identity(self, probed: Probe) -> str:
-        """The size and the CRC-32C of the files that were probed last: enough to notice a change, and as fast as reading."""
-        if self._identity is None or self._identity[0] is not probed.pts_s:  # the probes of a file's sizes share it
-            self._identity = probed.pts_s, _identity(probed.path)
-        if probed._audio_file is None:
-            return self._identity[1]
-        if self._audio_identity is None or self._audio_identity[0] is not probed._audio_file:
-            self._audio_identity = probed._audio_file, _identity(probed._audio_file.path)
-        return f"{self._identity[1]}+{self._audio_identity[1]}"
+        """The checksums of the files that ``probed`` reads. An audio file that is not used is left out."""
+        return "+".join(_look_at(file.path)[1] for file in (probed, probed._audio_file) if file is not None)
+
+    def refuse_changed(self) -> None:
+        """As :meth:`LocalSource.refuse_changed`, for the video and its audio file."""
+        for source in filter(None, (self._last, self._audio)):
+            source.refuse_changed()
 
     def close(self) -> None:
         """Remove the copies."""
@@ -187,23 +231,45 @@ class _Sources:
             self._last.close()
             self._last = None
 
+    def _open_audio(self, clip: Clip, path: str) -> LocalSource:
+        last = self._audio
+        if last is None or last.clip.path != path or (last._copy is not None and not last._copy.exists()):
+            self._close_audio()
+            last = self._audio = LocalSource(replace(clip, path=path), self._config)
+        return last
+
     def _close_audio(self) -> None:
         if self._audio is not None:
             self._audio.close()
             self._audio = None
 
 
-def _version(path: str) -> tuple[object, ...] | None:
+def _version(path: str) -> _Version | None:
+    """None unless it is a regular file."""
     try:
         status = os.stat(path)  # noqa: PTH116
     except (OSError, ValueError):
         return None
-    return path, status.st_ino, status.st_size, status.st_mtime_ns
+    if not stat.S_ISREG(status.st_mode):
+        return None
+    # Only ctime shows a write that restores the date. But shared copies, which are read-only, get a new one with each link.
+    touched_ns = status.st_ctime_ns if status.st_mode & stat.S_IWUSR else 0
+    return _Version(path, status.st_size, status.st_mtime_ns, status.st_ino, touched_ns)
 
 
-def _identity(path: str) -> str:
+def _look_at(path: str) -> tuple[_Version, str]:
+    """The version and the checksum of a local file. Raises :class:`NotAFileError`."""
+    with suppress(FileNotFoundError, PermissionError):
+        if version := _version(path):
+            return version, _sum_up(version)
+    probe(path)  # names the cause
+    raise NotAFileError(f"{path} was missing for a moment; try it again")
+
+
+@lru_cache(maxsize=1024)
+def _sum_up(version: _Version) -> str:
     checksum, size = google_crc32c.Checksum(), 0
-    with Path(path).open("rb") as file:
+    with Path(version.path).open("rb") as file:
         while block := file.read(_BLOCK_BYTES):
             checksum.update(block)
             size += len(block)

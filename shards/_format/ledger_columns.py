@@ -24,11 +24,11 @@ _STATISTICS = (
 )
 LATER_COLUMNS = pa.schema(
     {
-        **dict.fromkeys(("audio_path", "may_show", "audio_unused", "track"), pa.string()),
+        **dict.fromkeys(("audio_path", "may_show", "audio_unused", "file_checksum", "track"), pa.string()),
         **dict.fromkeys(_STATISTICS, pa.float64()),
         **dict.fromkeys(("box", "leap_marks"), pa.list_(pa.float64())),
         "text_boxes": pa.list_(pa.float32()),
-        "lane": pa.int32(),
+        **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES,
     }
 )

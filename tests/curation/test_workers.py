@@ -64,6 +64,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
 
         monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
         monkeypatch.setattr(workers._Sources, "probe", lambda *_: None)
+        monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)
         made._config = CurationConfig.model_validate({"window": {"most": most}})
         made._all_statistics = False
