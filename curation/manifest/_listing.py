@@ -12,3 +12,7 @@ class ListingConfig(Section):
     """Whether archives, HLS playlists, videos without a suffix and captions in a sibling folder are read."""
     frames_fps: float | None = Field(None, ge=1, le=1000)
     """The frame rate at which folders of numbered frames are read as videos. Without one, they are not read."""
+
+
+PLAIN = ListingConfig()
+"""Only files with the name of a video."""

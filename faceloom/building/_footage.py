@@ -8,6 +8,7 @@ from pathlib import Path
 
 from faceloom.curation.exports.plan import RECORD, ExportRecord
 from faceloom.curation.manifest._audio_files import audio_beside
+from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.adapters.entries import Entry
 from faceloom.curation.manifest.adapters.folder import entries_of_tree
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST
@@ -24,7 +25,9 @@ _FOLDER = replace(FOLDER, adapter=f"{__name__}:folder_entries")
 _is_manifest = has_columns(lambda names: {"dataset", "source_key", "path", "t0_s"} <= {*names})
 
 
-def list_footage(footage: Path, manifest: Path, columns: Sequence[str] = ()) -> list[str]:
+def list_footage(
+    footage: Path, manifest: Path, columns: Sequence[str] = (), listing: ListingConfig = PLAIN
+) -> list[str]:
     """Write the clips of ``footage`` to the local file ``manifest``. Returns lines about videos that are not among them.
 
     ``columns`` are the values of ``--column``. Raises :class:`UserError` if there is no clip.

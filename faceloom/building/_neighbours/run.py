@@ -11,6 +11,7 @@ from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, F
 from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.unused import ADVICE, Unused
 from faceloom.curation.manifest._beside import BesideConfig
+from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import counted
 from faceloom.shards._format.leases import writing
@@ -39,6 +40,7 @@ class Neighbours:
         is_manifest: bool,
         dataset: Path | None = None,
         join: Callable[[], object] | None = None,
+        listing: ListingConfig = PLAIN,
     ) -> None:
         self._config, self._folders = config, Folders(footage)
         self._unused = Unused(self._folders)
