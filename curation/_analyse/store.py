@@ -107,6 +107,11 @@ class Store:
             self._decoded[table.name] = [*results_in(self._earlier, table)]
         return self._decoded[table.name]
 
+    def forget(self) -> None:
+        """Drop all results, also the earlier build's: they came from other pixels than the source gives now."""
+        self._earlier, self._places, self._noted, self._decoded = {}, {}, {}, {}
+        self.reused = self.computed = 0
+
     def tables(self) -> dict[str, pa.Table]:
         """All that was asked for, in that order."""
         return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._noted.items()}

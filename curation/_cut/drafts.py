@@ -100,6 +100,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "crop": _sample_crop(window),
         "audio_moved_ms": late_ms(window, config),
         **window._hearing.as_meta(),
+        **_combing_meta(probed, *sampling.times_s[shown[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
     }
 
@@ -242,7 +243,14 @@ def _with_video(
         meta["source_transfer"] = probed.hdr
     if probed.joined:
         meta["source_joined"] = True
+    meta |= _combing_meta(
+        probed, sampling.times_s[whole.start], meta.get("last_pts_s", sampling.times_s[whole.stop - 1])
+    )
     return Draft(fields, meta)
+
+
+def _combing_meta(probed: Probe, first_s: float, last_s: float) -> dict[str, Any]:
+    return probed._combing.as_meta(probed.pts_s, first_s, last_s) if probed._combing else {}
 
 
 def _sample_part(window: Candidate) -> Candidate:

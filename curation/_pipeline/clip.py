@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import dropwhile
 
+from faceloom.curation._analyse.combs import decide_decombed
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.lanes import Analyst, Lane
 from faceloom.curation._analyse.parts import Part, parts_of
@@ -73,6 +74,11 @@ class ClipPipeline:
         """
         with self._clock.step("probe"):
             parts = parts_of(self._clip, probed, self._config.video)
+        decide = partial(self._note_and_decide, all_statistics=all_statistics)
+        watched = self._config.edits.find and takes_every_second(self._clip, self._config)
+        return decide_decombed(parts, self._store, decide, decomb=self._config.video.decomb, watched=watched)
+
+    def _note_and_decide(self, parts: Sequence[Part], all_statistics: bool) -> Selection:
         for part in parts:
             if self._config.voice.find:
                 part.statistics["audio_only"] = 0.0

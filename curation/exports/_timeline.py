@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation.footage._combing.repair import Combing
 from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
 from faceloom.curation.footage.video import Probe, _part_at, sample_indices
@@ -64,10 +65,12 @@ def _sizes_of(probed: Probe) -> set[tuple[int, int]]:
 
 
 def as_curated(probed: Probe, meta: dict[str, Any]) -> Probe:
-    """``probed`` at the size that the sample was cut from, if the file has several.
+    """``probed`` with the combing of the sample, and at the size that it was cut from, if the file has several.
 
     Raises :class:`UnfitError` if an earlier version stretched the sample's frames to that size.
     """
+    if (combing := Combing.of_meta(meta, probed.pts_s)) != probed._combing:
+        probed = replace(probed, _combing=combing)
     width, height = meta["source_wh"]
     if len(probed.parts) < 2 or (width, height) not in _sizes_of(probed):
         return probed
@@ -96,7 +99,7 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)
     if len(shown) < frames:
         raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
-    return np.asarray(shown)
+    return probed._combing.respace(shown, probed.pts_s, fps) if probed._combing else np.asarray(shown)
 
 
 def window_of(meta: dict[str, Any]) -> CropWindow:

@@ -127,9 +127,12 @@ def packets_of(
         yield packet
 
 
-def frames_of(container: av.container.InputContainer, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
-    """The pictures of ``stream``, from the container's current position on, none of them interlaced."""
-    return deinterlaced(_decoded(_decoder(stream), packets_of(container, stream)))
+def frames_of(
+    container: av.container.InputContainer, stream: av.VideoStream, *, as_stored: bool = False
+) -> Iterator[av.VideoFrame]:
+    """The pictures of ``stream``, from the container's current position on, deinterlaced unless ``as_stored``."""
+    frames = _decoded(_decoder(stream), packets_of(container, stream))
+    return frames if as_stored else deinterlaced(frames)
 
 
 def _decoded(decoder: av.VideoCodecContext, packets: Iterator["av.Packet[Any]"]) -> Iterator[av.VideoFrame]:

@@ -38,18 +38,32 @@ def _shape(frame: av.VideoFrame) -> str:
     return f"video_size={frame.width}x{frame.height}:pix_fmt={frame.format.name}"
 
 
+def _graph(like: av.VideoFrame, *filters: str) -> Graph:
+    """A chain of ``filters``, each ``name=arguments``, for frames ``like`` this one."""
+    base = like.time_base or Fraction(1, 1000)
+    graph = Graph()
+    graph.threads = 1
+    chain = f"buffer={_shape(like)}:time_base={base.numerator}/{base.denominator}", *filters, "buffersink"
+    graph.link_nodes(*(graph.add(*each.split("=", 1)) for each in chain)).configure()
+    return graph
+
+
+def _finished(graph: Graph) -> Iterator[av.VideoFrame]:
+    while True:
+        try:
+            frame = graph.pull()
+        except (av.BlockingIOError, av.EOFError):
+            return
+        assert isinstance(frame, av.VideoFrame)
+        yield frame
+
+
 class _Bwdif:
     """FFmpeg's filter for frames of one size, from ``first`` on. It gives a frame when it has the next one."""
 
     def __init__(self, first: av.VideoFrame) -> None:
         self.shape = _shape(first)
-        base = first.time_base or Fraction(1, 1000)
-        self._graph = Graph()
-        self._graph.threads = 1
-        source = self._graph.add("buffer", f"{self.shape}:time_base={base.numerator}/{base.denominator}")
-        bwdif = self._graph.add("bwdif", mode="send_frame", deint="interlaced")
-        sink = self._graph.add("buffersink")
-        self._graph.link_nodes(source, bwdif, sink).configure()
+        self._graph = _graph(first, "bwdif=mode=send_frame:deint=interlaced")
         self._first: av.VideoFrame | None = first
 
     def __call__(self, frame: av.VideoFrame | None) -> Iterator[av.VideoFrame]:
@@ -63,13 +77,4 @@ class _Bwdif:
         self._first = None
         for each in given:
             self._graph.push(each)
-        yield from itertools.islice(self._finished(), surplus, None)
-
-    def _finished(self) -> Iterator[av.VideoFrame]:
-        while True:
-            try:
-                frame = self._graph.pull()
-            except (av.BlockingIOError, av.EOFError):
-                return
-            assert isinstance(frame, av.VideoFrame)
-            yield frame
+        yield from itertools.islice(_finished(self._graph), surplus, None)

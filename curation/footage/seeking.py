@@ -27,7 +27,12 @@ def settling_s(container: av.container.InputContainer) -> float:
 
 
 def frames_from(
-    container: av.container.InputContainer, stream: av.VideoStream, pts_s: np.ndarray, index: int
+    container: av.container.InputContainer,
+    stream: av.VideoStream,
+    pts_s: np.ndarray,
+    index: int,
+    *,
+    as_stored: bool = False,
 ) -> Iterator[av.VideoFrame] | None:
     """The frames from a key frame on, which is frame ``index`` or an earlier one. ``pts_s[N]`` are the times of all frames.
 
@@ -40,7 +45,7 @@ def frames_from(
             break
         try:
             container.seek(round((latest_s - lead_s) / float(stream.time_base)), stream=stream)
-            frames = frames_of(container, stream)
+            frames = frames_of(container, stream, as_stored=as_stored)
             key = _key_frame(frames, latest_s)
         except av.FFmpegError:
             continue

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from av.video.reformatter import VideoReformatter
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation.footage._combing.repair import Combing
 from faceloom.curation.footage._sizes import Part, SizeWatch, Stored, fitted
 from faceloom.curation.footage.colours import HDR, RgbConverter
 from faceloom.curation.footage.containers import (
@@ -137,6 +139,10 @@ class Probe:
     joined: bool = False
     parts: tuple[Part, ...] = ()
     _audio_file: _AudioFile | None = None
+    _combing: Combing | None = None
+    """What was found in the pictures. For its frames, it replaces the file's flags."""
+    _lookout: Callable[[int, av.VideoFrame], None] | None = None
+    """Gets each frame that a reader watches, with its number."""
 
     @property
     def fps(self) -> float:
@@ -478,6 +484,8 @@ class FrameReader:
         every = [*range(int(indices[0]), int(indices[-1]) + 1)]
         width, height = size[::-1] if self._probe.rotation_deg % 180 else size
         for index, frame in self._decoded(every, {*every} - repeats.keys()):
+            if self._probe._lookout is not None:
+                self._probe._lookout(index, frame)
             small = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
             watch(float(self._probe.pts_s[index]), self._upright(small.to_ndarray()))
             if index in repeats:
@@ -528,6 +536,21 @@ class FrameReader:
 
         Those at ``optional`` are left out if they cannot be decoded.
         """
+        combing = self._probe._combing
+        if combing is None:
+            yield from self._as_flagged(wanted, optional)
+            return
+        for is_inside, group in groupby(wanted, combing.span.__contains__):
+            indices = [*group]
+            if is_inside:
+                needed = {at for index in indices for at in combing.needs(index)}
+                required = {at for index in indices if index not in optional for at in combing.needs(index)}
+                yield from combing.repair(self._thoroughly(sorted(needed), needed - required, as_stored=True), indices)
+            else:
+                yield from self._as_flagged(indices, optional)
+
+    def _as_flagged(self, wanted: list[int], optional: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
+        """As :meth:`_decoded`, where the file's flags say what is interlaced."""
         given = 0
         if (
             self._probe.codec == SPARING_CODEC
@@ -549,21 +572,23 @@ class FrameReader:
             ticks = np.rint(self._probe.pts_s[wanted] / float(stream.time_base)).astype(int).tolist()
             yield from chosen_pictures(container, stream, ticks, seek=wanted[0] > 0)
 
-    def _thoroughly(self, wanted: list[int], optional: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
+    def _thoroughly(
+        self, wanted: list[int], optional: set[int], *, as_stored: bool = False
+    ) -> Iterator[tuple[int, av.VideoFrame]]:
         """As :meth:`_decoded`. Where a frame is not there, the next one may take its place."""
         begin = wanted[0] - self._probe.interlaced  # an interlaced frame is completed from the ones around it
         if self._probe.timed and begin > 0 and not self._probe.joined:
             with open_footage(self._probe.path) as container:
                 stream = _pictures(container)
                 assert stream is not None
-                decoded = frames_from(container, stream, self._probe.pts_s, begin)
+                decoded = frames_from(container, stream, self._probe.pts_s, begin, as_stored=as_stored)
                 if decoded is not None:
                     yield from self._chosen(decoded, wanted, optional)
                     return
         with open_footage(self._probe.path) as container:
             stream = _pictures(container)
             assert stream is not None
-            yield from self._chosen(frames_of(container, stream), wanted, optional)
+            yield from self._chosen(frames_of(container, stream, as_stored=as_stored), wanted, optional)
 
     def _chosen(
         self, decoded: Iterator[av.VideoFrame], wanted: list[int], optional: set[int]

@@ -42,6 +42,7 @@ _TABLE = (
         "probe",
         "share of sampled frames that repeat the previous one; with quality.repeat_fps, of a window's frames at that rate",
     ),
+    Statistic("combed_share", "share", "probe", "with video.decomb: share of frames that were combed, or flagged so"),
     Statistic("bars_share", "share", "census", "share of the frame that constant bars at its edges fill"),
     Statistic("inset", "0..1", "census", "visible part of the faintest edge of an inset picture around the face"),
     Statistic(

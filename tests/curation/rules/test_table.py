@@ -52,6 +52,7 @@ GOOD = {
     "shot_run_s": 8.0,
     "single_run_s": 8.0,
     "ungraded": 0.0,
+    "combed_share": 0.0,
     "windows": 3.0,
     "outside_share": 0.0,
     "poster_in_crop": 0.0,

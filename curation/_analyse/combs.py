@@ -1,0 +1,107 @@
+"""Decides a clip on frames without combs.
+
+Clean footage is not decoded for this: the analysis shows its frames to a lookout. Only if that has a suspicion are all frames
+of the part examined, and only if they are combed does the analysis begin again.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import TypeVar
+
+import av
+import numpy as np
+
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation.footage._combing.finding import Step, find_letters, is_suspect, measure_step, split_fields
+from faceloom.curation.footage._combing.repair import Combing
+from faceloom.curation.footage.seeking import SAME_INSTANT_S
+from faceloom.curation.footage.video import FrameReader, Probe
+
+T = TypeVar("T")
+
+_SHARE = "combed_share"
+_EVERY, _STEPS = 4, 5
+"""The lookout measures every fourth step. Five of these meet each phase of telecine."""
+
+
+class _Combed(Exception):
+    """The frames that are being analysed are combed."""
+
+
+def decide_decombed(
+    parts: Sequence[Part], store: Store, decide: Callable[[Sequence[Part]], T], *, decomb: bool, watched: bool
+) -> T:
+    """What ``decide`` makes of the ``parts``, without their combs if ``decomb``. It may be interrupted and called again.
+
+    ``watched`` says that it reads every frame. The ``store`` forgets what came from other pixels.
+    """
+    earlier = [part.statistics.get(_SHARE) for _, part in store.earlier(PARTS)]
+    if decomb:
+        lookouts = [_Lookout(part) for part in parts]
+        is_known_clean = set(earlier) == {0}
+        if is_known_clean or (watched and not earlier):
+            with suppress(_Combed):
+                return decide([lookout.watched_part() for lookout in lookouts])
+            store.forget()
+        parts = [lookout.decombed_part() for lookout in lookouts]
+    if [*filter(None, earlier)] != [*filter(None, (part.statistics.get(_SHARE) for part in parts))]:
+        store.forget()
+    return decide(parts)
+
+
+def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
+    """The frames of ``span`` that can be decoded, with their fields as they are."""
+    return FrameReader(probed)._thoroughly([*span], {*span}, as_stored=True)
+
+
+class _Lookout:
+    """Looks for combs in one ``part``."""
+
+    def __init__(self, part: Part) -> None:
+        self._part = replace(part, statistics=part.statistics | {_SHARE: 0.0})
+        end_s = part.sampling.times_s[0] + part.sampling.duration_s + SAME_INSTANT_S
+        self._span = range(part.sampling.indices[0], np.searchsorted(part.probed.pts_s, end_s))
+        self._steps: deque[Step] = deque(maxlen=_STEPS)
+        self._before = np.empty(0)
+        self._seen = -1
+        self._letters = ""
+
+    def watched_part(self) -> Part:
+        """The part, whose analysis raises :class:`_Combed` if it is combed."""
+        return replace(self._part, probed=replace(self._part.probed, _lookout=self._look))
+
+    def decombed_part(self) -> Part:
+        """The part with its combing. Frames that were not watched yet are decoded for this."""
+        probed, sampling = self._part.probed, self._part.sampling
+        unseen = range(max(self._span.start, self._seen + 1), sampling.indices[-1] + 1)
+        with suppress(_Combed):
+            for index, frame in FrameReader(probed)._thoroughly([*unseen], {*unseen}) if unseen else ():
+                self._look(index, frame)
+        if not self._letters.strip("."):
+            return self._part
+        combing = Combing(self._span.start, self._letters)
+        indices = combing.respace(sampling.indices, probed.pts_s, sampling.fps)
+        return replace(
+            self._part,
+            probed=replace(probed, _combing=combing),
+            sampling=replace(sampling, indices=indices, times_s=probed.pts_s[indices]),
+            statistics=self._part.statistics | {_SHARE: 1 - self._letters.count(".") / len(self._letters)},
+        )
+
+    def _look(self, index: int, frame: av.VideoFrame) -> None:
+        if index <= self._seen:
+            return
+        self._seen = index
+        if index % _EVERY == 0:
+            self._before = split_fields(frame)
+        elif index % _EVERY == 1:
+            self._steps.append(measure_step(self._before, split_fields(frame)))
+        if self._part.probed.interlaced or is_suspect(self._steps):
+            self._seen = self._span.stop
+            self._letters = find_letters(_stored_frames(self._part.probed, self._span), self._span)
+            if self._letters.strip("."):
+                raise _Combed

@@ -1,0 +1,1 @@
+"""Finds combing and telecine in the picture, and removes them."""
