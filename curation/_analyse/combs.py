@@ -24,6 +24,7 @@ from faceloom.curation.footage.video import FrameReader, Probe
 T = TypeVar("T")
 
 _SHARE = "combed_share"
+_AROUND = 45  # frames
 _EVERY, _STEPS = 4, 5
 """The lookout measures every fourth step. Five of these meet each phase of telecine."""
 
@@ -51,6 +52,12 @@ def decide_decombed(
     if [*filter(None, earlier)] != [*filter(None, (part.statistics.get(_SHARE) for part in parts))]:
         store.forget()
     return decide(parts)
+
+
+def decombed(probed: Probe, indices: Sequence[int] | np.ndarray) -> Probe:
+    """``probed`` with the combing around the ascending frames ``indices``, to show frames of which there is no sample."""
+    span = range(max(0, indices[0] - _AROUND), min(len(probed.pts_s), indices[-1] + _AROUND))
+    return replace(probed, _combing=Combing(span.start, find_letters(_stored_frames(probed, span), span)))
 
 
 def _stored_frames(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
