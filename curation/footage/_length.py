@@ -5,6 +5,7 @@ from typing import BinaryIO
 
 import av
 
+from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.footage.containers import _demuxed, _open_stream, _pictures, open_footage
 
 _END_S = (0.0, 15.0)
@@ -15,6 +16,10 @@ FAULTS = (av.FFmpegError, OSError, ValueError, OverflowError)
 
 def local_length_s(path: str, trusted_below_s: float) -> float | None:
     """As :func:`length_s`; None for any fault of the file."""
+    if is_composite(path):
+        from faceloom.curation.footage._composite.sources import measure_length_s  # readers of plain files start sooner
+
+        return measure_length_s(path)
     try:
         return length_s(path, trusted_below_s) if Path(path).is_file() else None
     except FAULTS:

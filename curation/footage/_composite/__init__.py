@@ -1,0 +1,1 @@
+"""Sources that are made of several files: HLS playlists, and folders of numbered frames."""

@@ -1,0 +1,64 @@
+"""What is asked of a composite source: its files, its length, and one local file with all of it."""
+
+import tempfile
+from itertools import dropwhile
+from pathlib import Path
+
+import av
+
+from faceloom.curation.footage._composite.frames import exact_rate, join_frames, list_frames
+from faceloom.curation.footage._composite.joining import join_playlist
+from faceloom.curation.footage._composite.names import split_rate
+from faceloom.curation.footage._composite.playlists import Playlist
+from faceloom.curation.footage._composite.reading import Unusable, is_file
+from faceloom.curation.footage.video import UnreadableVideoError
+from faceloom.errors import UserError
+from faceloom.storage.location import location
+
+
+def list_files(path: str) -> list[Path]:
+    """The files that the source is made of; none if it is gone or refused. Raises the errors of the storage."""
+    try:
+        if frames := split_rate(path):
+            pattern = location(frames[0])
+            return [pattern.parent / name for name in list_frames(pattern).values()]
+        playlist = Playlist(location(path))
+        return [playlist.folder / name for name in playlist.choose_stream().names if playlist.has(name)]
+    except (FileNotFoundError, Unusable):
+        return []
+
+
+def measure_length_s(path: str) -> float | None:
+    """Seconds from the first file that is there to the end of the last, without reading them. None for any fault."""
+    try:
+        if frames := split_rate(path):
+            return float((max(list_frames(location(frames[0]))) + 1) / exact_rate(frames[1]))
+        playlist = Playlist(location(path))
+        segments = playlist.choose_stream().video
+        while not playlist.is_there(segments[-1]):
+            segments.pop()
+        return sum(each.seconds for each in dropwhile(lambda each: not playlist.is_there(each), segments))
+    except (OSError, Unusable, UserError):
+        return None
+
+
+def assemble(path: str, target: Path, max_bytes: int) -> None:
+    """Write the source into the local file ``target``, in place. Meanwhile, as much room again is taken beside it.
+
+    Raises ``FileNotFoundError``, ``TooLarge`` above ``max_bytes``, :class:`UnreadableVideoError`, and the storage's errors.
+    """
+    try:
+        with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
+            if frames := split_rate(path):
+                join_frames(location(frames[0]), frames[1], target, Path(scratch), max_bytes)
+            elif is_file(playlist := location(path)):
+                join_playlist(playlist, target, Path(scratch), max_bytes)
+            else:
+                raise FileNotFoundError(path)
+    except Unusable as error:
+        raise UnreadableVideoError(f"{path} {error}") from None
+    except OSError:
+        raise  # also FFmpeg's, if the disk is full
+    except (av.FFmpegError, ValueError, OverflowError) as error:
+        reason = getattr(error, "strerror", error)
+        raise UnreadableVideoError(f"{path}: its files cannot be joined ({reason}); re-encode or remove it") from None
