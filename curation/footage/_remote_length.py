@@ -4,6 +4,7 @@ from typing import Any
 
 from faceloom.curation.footage._length import FAULTS, length_s
 from faceloom.errors import UserError
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import location
 from faceloom.storage.transfers import Attempts, StorageConfig, plain
 
@@ -17,6 +18,9 @@ class NoRanges:
 def remote_length_s(url: str, storage: StorageConfig, trusted_below_s: float) -> float | NoRanges | None:
     """As :func:`length_s`; None for any fault of the file or the storage."""
     try:
+        if split_member(url):
+            with Attempts(storage).in_use(), location(url).open("rb") as file:
+                return length_s(file, trusted_below_s)
         return Attempts(storage).run(f"reading {url}", lambda: _by_ranges(location(url), storage, trusted_below_s))
     except (*FAULTS, UserError):
         return None

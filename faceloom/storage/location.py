@@ -12,6 +12,7 @@ from typing import Any, cast
 import fsspec  # type: ignore[import-untyped]
 
 from faceloom.errors import UserError
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.storage_errors import holds_secret, is_transient, scrubbed
 
 AnyPath = str | os.PathLike[str]
@@ -37,11 +38,16 @@ def location(text: AnyPath) -> Path:
 
     Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``, which
     has the interface of ``Path`` but is no subclass. It is typed as a ``Path``, and :func:`is_remote` tells the two apart.
+    ``ARCHIVE!/name`` means a member of a zip or tar, which can only be read, and counts as remote wherever the archive lies.
     The storage is not contacted yet. Raises :class:`UserError` for a protocol that is unknown or whose package is missing,
     for chained URLs, and for a URL with a password or a signature, because credentials must come from the environment.
     """
     if not isinstance(text, str):
         return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
+    if inside := split_member(text):
+        from faceloom.storage._archives.paths import MemberPath  # which reads its archive through this module
+
+        return cast(Path, MemberPath(str(location(inside[0])), "") / inside[1])
     url = _URL.match(text)
     if url is None:
         return Path(text)
@@ -98,10 +104,12 @@ def local_path(text: AnyPath) -> Path:
 
 
 def is_remote(path: PurePath) -> bool:
-    """Whether ``path`` lies behind a URL. It can then neither be renamed nor be given to a program that opens files."""
+    """Whether ``path`` lies behind a URL or in an archive. It can then neither be renamed nor be opened by a program."""
     return not isinstance(path, PurePath)
 
 
 def _is_url(text: str) -> bool:
     """Whether :func:`location` would make a remote path of ``text``. Much quicker than making it."""
+    if split_member(text):
+        return True
     return (url := _URL.match(text)) is not None and url[1].lower() not in ("file", "local")

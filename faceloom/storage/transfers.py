@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from functools import cache, partial
 from logging import getLogger
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
@@ -23,6 +23,9 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
+
+if TYPE_CHECKING:
+    from faceloom.storage._archives.paths import MemberPath
 
 logger = getLogger("faceloom.transfers")
 
@@ -130,6 +133,8 @@ class TooLarge(Exception):
 
 def read_bytes(path: Path, start: int | None = None, stop: int | None = None) -> bytes:
     """Read a remote file, or its bytes from ``start`` to ``stop``, as far as there are any."""
+    if member := _as_member(path):
+        return member.read_bytes(start, stop)
     system, key = _split(path)
     # With more than one connection, s3fs first asks for the size.
     more = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
@@ -142,12 +147,17 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
 
 def listing(folder: Path) -> list[dict[str, Any]]:
     """What fsspec says of each entry in a remote folder: ``name``, ``size`` and ``type`` at least."""
+    if member := _as_member(folder):
+        return member.list_entries()
     system, key = _split(folder)
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
 
 
 def _walk(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
     """The key and the entry of each file below a remote folder. S3 gives them page by page, so they need no memory."""
+    if member := _as_member(folder):
+        yield from ((each["name"], each) for each in member.walk_files())
+        return
     system, key = _split(folder)
     if "s3" not in system.protocol:
         yield from system.find(key, detail=True).items()
@@ -188,6 +198,9 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
 
     Raises :class:`TooLarge` as soon as the file is known to have more than ``max_bytes``, and the errors of the storage.
     """
+    if member := _as_member(path):
+        member.download(local, max_bytes)
+        return
     system, key = _split(path)
     more = plain(system)
 
@@ -235,6 +248,11 @@ def _as_os_error(error: Exception) -> Exception:
     if unexplained or is_of_storage(error) or is_transient(error):
         return OSError(errno.EREMOTEIO, f"{reason(error)}; {remedy(error)}")
     return error
+
+
+def _as_member(path: Path) -> "MemberPath | None":
+    """``path`` if it lies in an archive. Its reads of the archive come back here, and are repeated one by one."""
+    return cast("MemberPath", path) if hasattr(path, "archive") else None
 
 
 def _split(path: Path) -> tuple[Any, str]:

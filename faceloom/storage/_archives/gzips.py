@@ -1,0 +1,122 @@
+"""Unpacks gzip from points in its middle, by the method of zlib's ``examples/zran.c``.
+
+Python's ``zlib`` neither stops at the end of a block nor begins within a byte, and its state cannot be given to another
+process. So this calls the same library directly.
+"""
+
+import ctypes
+import ctypes.util
+import weakref
+import zlib
+from ctypes import c_char_p, c_int, c_uint, c_ulong, c_void_p
+from functools import cache
+from typing import NamedTuple
+
+from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED, EXPANDS, FREE_BYTES, MOST_EXPANSION, FormatError
+from faceloom.storage._archives.parts import Cursor, Parts
+
+_STEP_BYTES = 32 << 10
+_RAW, _GZIP = -zlib.MAX_WBITS, 16 + zlib.MAX_WBITS
+_TRAILER_BYTES = 8
+_OK, _STREAM_END, _NO_PROGRESS = 0, 1, -5
+_UNUSED_BITS, _IN_LAST_BLOCK, _BETWEEN_BLOCKS = 7, 64, 128
+
+
+class Point(NamedTuple):
+    """A block begins ``bits`` before byte ``packed`` of the file. It unpacks to ``position``, which ``history`` precedes."""
+
+    position: int
+    packed: int
+    bits: int
+    history: bytes
+
+
+class _Stream(ctypes.Structure):
+    """``z_stream`` of zlib.h."""
+
+    _fields_ = (
+        *(("next_in", c_char_p), ("avail_in", c_uint), ("total_in", c_ulong)),
+        *(("next_out", c_void_p), ("avail_out", c_uint), ("total_out", c_ulong)),
+        *(("internal", c_void_p * 5), ("data_type", c_int), ("adler", c_ulong), ("reserved", c_ulong)),
+    )
+
+
+class Inflater:
+    """Reads the unpacked bytes forward, from the beginning or from ``point``, up to about byte ``stop`` of the file.
+
+    The attribute ``point`` is the last one that it passed. Its methods raise :class:`FormatError`.
+    """
+
+    def __init__(self, parts: Parts, point: Point | None = None, stop: int | None = None) -> None:
+        self.point = point or Point(0, 0, 0, b"")
+        self.position, packed, bits, history = self.point
+        self._parts, self._is_raw, self._has_ended, self._free = parts, packed > 0, False, FREE_BYTES
+        self._cursor = Cursor(parts, packed - bool(bits), stop, 8 * _STEP_BYTES)
+        self._zlib, self._stream = _load_zlib(), _Stream()
+        self._handle, self._out = ctypes.byref(self._stream), ctypes.create_string_buffer(4 * _STEP_BYTES)
+        self._input = b""
+        if self._zlib.inflateInit2_(self._handle, _RAW if packed else _GZIP, b"1", ctypes.sizeof(_Stream)):
+            raise MemoryError
+        weakref.finalize(self, self._zlib.inflateEnd, self._handle)
+        if bits:
+            self._zlib.inflatePrime(self._handle, bits, int.from_bytes(self._cursor.read(1)) >> (8 - bits))
+        if history:
+            self._zlib.inflateSetDictionary(self._handle, history, len(history))
+
+    @property
+    def packed(self) -> int:
+        """The position in the file."""
+        return self._cursor.position - len(self._input)
+
+    def read(self, count: int) -> bytes:
+        """The next ``count`` bytes; fewer only at the end."""
+        data = bytearray()
+        while len(data) < count and not self._has_ended:
+            data += self._inflate(min(count - len(data), len(self._out)))
+        return bytes(data)
+
+    def skip(self, count: int) -> None:
+        """Pass over ``count`` bytes."""
+        while data := self.read(min(count, CHUNK_BYTES)):
+            count -= len(data)
+
+    def _inflate(self, count: int) -> bytes:
+        stream, given = self._stream, self._input or self._cursor.read(_STEP_BYTES)
+        stream.next_in, stream.avail_in = given, len(given)
+        stream.next_out, stream.avail_out = ctypes.addressof(self._out), count
+        status = self._zlib.inflate(self._handle, zlib.Z_BLOCK)
+        if status == _NO_PROGRESS and not given:
+            raise self._parts.explain_end()
+        if status not in (_OK, _STREAM_END, _NO_PROGRESS):  # the end of a block may need no new byte
+            raise FormatError(DAMAGED)
+        data, used = ctypes.string_at(self._out, count - stream.avail_out), len(given) - stream.avail_in
+        self._input = given[used:]
+        self.position += len(data)
+        self._free = min(FREE_BYTES, self._free + MOST_EXPANSION * used - len(data))
+        if self._free < 0:
+            raise FormatError(EXPANDS)
+        if status == _STREAM_END:
+            self._begin_next()
+        elif stream.data_type & (_BETWEEN_BLOCKS | _IN_LAST_BLOCK) == _BETWEEN_BLOCKS:
+            self._zlib.inflateGetDictionary(self._handle, self._out, ctypes.byref(length := c_uint()))
+            history = ctypes.string_at(self._out, length.value)
+            self.point = Point(self.position, self.packed, stream.data_type & _UNUSED_BITS, history)
+        return data
+
+    def _begin_next(self) -> None:
+        """``bgzip`` and ``cat`` put several streams into a file."""
+        self._input += self._cursor.read(_TRAILER_BYTES + 2)
+        if self._is_raw:
+            self._input, self._is_raw = self._input[_TRAILER_BYTES:], False
+        self._has_ended = not self._input.startswith(b"\x1f\x8b")
+        self._zlib.inflateReset2(self._handle, _GZIP)
+
+
+@cache
+def _load_zlib() -> ctypes.CDLL:
+    try:
+        return ctypes.CDLL("libz.so.1")
+    except OSError:
+        if name := ctypes.util.find_library("z"):
+            return ctypes.CDLL(name)
+        raise OSError("a .tgz needs the system's zlib; install that, or make a .tar of it with gunzip") from None

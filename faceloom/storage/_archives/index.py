@@ -1,0 +1,152 @@
+"""The index of an archive. The first process that needs it writes it to a file, and all processes of the node use that.
+
+The file is named after the archive's version, so a replaced archive gets another. A look-up needs almost no memory.
+"""
+
+import errno
+import fcntl
+import hashlib
+import os
+import sqlite3
+import time
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from faceloom.host.user_folders import temporary_folder
+from faceloom.storage._archives.entries import ArchiveError, Entry
+from faceloom.storage._archives.gzips import Point
+from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.parts import Parts
+from faceloom.storage._archives.scanning import FORMAT, NESTED, write_index
+
+_TRUSTED_S = 5.0
+"""For each of its parts, a remote archive counts as unchanged for so long. Reading a member notices a change at once."""
+_UNUSED_S = 3 * 24 * 3600
+_REMEMBERED = 4096
+_recent: dict[str, tuple[float, "Index"]] = {}
+
+
+class Member(NamedTuple):
+    """A file in an archive. ``size`` is in bytes, unpacked."""
+
+    name: str
+    size: int
+    version: str
+    """Changes if the content does. A plain tar has no checksums, so there it changes with the archive's time or ETag."""
+    problem: str | None
+    """Why it cannot be read, as the rest of a sentence that begins with its path."""
+
+
+class Index:
+    """One version of an archive. ``kind`` is zip, tar or tgz; ``problem`` says why some or all members are not listed."""
+
+    def __init__(self, archive: str, parts: Parts) -> None:
+        self.archive, self.parts = archive, parts
+        self.key = _digest([FORMAT, *((str(path), *rest) for path, *rest in parts.files)])
+        self._file = find_folder() / self.key
+        self.kind: str | None
+        self.problem: str | None
+        self.kind, self.problem = next(self._ask("SELECT * FROM archive"))
+
+    def list_members(self, folder: str = "") -> Iterator[Member]:
+        """The files at any depth below ``folder``, in the order of their names."""
+        # "0" follows "/", and SQLite sorts bytes after all text.
+        bounds = (f"{folder}/", f"{folder}0") if folder else ("", b"")
+        rows = self._ask("SELECT * FROM entries WHERE name >= ? AND name < ? ORDER BY name", *bounds)
+        return (self.describe(Entry(*row)) for row in rows)
+
+    def describe(self, entry: Entry) -> Member:
+        """What a listing says of ``entry``."""
+        version = f"{self._version}+{entry.start}" if self.kind == "tar" else f"{entry.crc:08x}"
+        return Member(entry.name, entry.size, version, entry.problem)
+
+    def find(self, name: str) -> Entry | None:
+        """The entry of the file ``name``, if there is one."""
+        return next((Entry(*row) for row in self._ask("SELECT * FROM entries WHERE name = ?", name)), None)
+
+    def require(self, name: str) -> Entry:
+        """The entry of a file that can be read. Raises :class:`ArchiveError` or ``FileNotFoundError``."""
+        if entry := self.find(name):
+            if entry.problem:
+                raise ArchiveError(f"{self.archive}!/{name}", entry.problem)
+            return entry
+        if inner := split_member(name):
+            raise ArchiveError(f"{self.archive}!/{inner[0]}", NESTED)
+        if self.problem:
+            raise ArchiveError(self.archive, self.problem)
+        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), f"{self.archive}!/{name}")
+
+    def find_point(self, position: int) -> Point | None:
+        """In a .tgz, the last point up to ``position``."""
+        rows = self._ask("SELECT * FROM points WHERE position <= ? ORDER BY position DESC LIMIT 1", position)
+        return next((Point(*row) for row in rows), None)
+
+    @cached_property
+    def _version(self) -> str:
+        return _digest([(file.size, file.version) for file in self.parts.files])
+
+    def _ask(self, query: str, *values: object) -> Iterator[Any]:
+        try:
+            try:
+                os.utime(self._file)
+            except FileNotFoundError:
+                self._write()
+            # A connection for each question is quick, and safe with threads and forks.
+            address = f"{self._file.as_uri()}?mode=ro&immutable=1"
+            with closing(sqlite3.connect(address, uri=True, check_same_thread=False)) as index:
+                yield from index.execute(query, values)
+        except sqlite3.DatabaseError as error:
+            self._file.unlink(missing_ok=True)
+            code = errno.ENOSPC if error.sqlite_errorcode == sqlite3.SQLITE_FULL else errno.EIO
+            raise OSError(code, f"cannot keep an index in {self._file.parent} ({error}); set TMPDIR") from None
+
+    def _write(self) -> None:
+        self._file = find_folder() / self.key
+        _remove_unused(self._file.parent)
+        lock, draft = self._file.with_suffix(".lock"), self._file.with_suffix(".draft")
+        with lock.open("w") as held:
+            fcntl.flock(held, fcntl.LOCK_EX)
+            if not self._file.exists():
+                draft.unlink(missing_ok=True)  # of a process that failed
+                write_index(self.parts, draft)
+                draft.replace(self._file)
+            lock.unlink(missing_ok=True)
+
+
+def read_index(archive: str, *, fresh: bool = True) -> Index:
+    """The index of ``archive``, which is a path or a URL; for an archive in parts, of the first part.
+
+    Without ``fresh``, remote storage is asked for the version only every few seconds. Raises ``OSError`` if the storage does
+    not deliver the archive. A fault of the archive itself is the index's ``problem``.
+    """
+    until_s, index = _recent.get(archive, (0.0, None))
+    if index is None or fresh or time.monotonic() >= until_s:
+        parts = Parts.find(archive)
+        if index is None or index.parts != parts:
+            index = Index(archive, parts)
+        if len(_recent) >= _REMEMBERED:
+            _recent.clear()
+        _recent[archive] = time.monotonic() + _TRUSTED_S * len(parts.files) * parts.are_remote, index
+    return index
+
+
+def find_folder() -> Path:
+    """The folder of this node's indexes. It ignores ``storage.scratch``, which not every command knows."""
+    folder = temporary_folder() / "archives"
+    folder.mkdir(exist_ok=True)
+    return folder
+
+
+@cache
+def _remove_unused(folder: Path) -> None:
+    for file in folder.iterdir():
+        with suppress(OSError):
+            if time.time() - file.stat().st_mtime > _UNUSED_S:
+                file.unlink()
+
+
+def _digest(value: object) -> str:
+    return hashlib.blake2b(repr(value).encode(), digest_size=16).hexdigest()

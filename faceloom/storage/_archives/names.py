@@ -1,0 +1,71 @@
+"""What a name says: whether it means an archive, a part of one, or a member."""
+
+import os
+import re
+import string
+from collections.abc import Container
+
+_SUFFIX = r"\.(?:zip|tar|tgz|tbz2?|txz|tzst|tar\.(?:gz|bz2|xz|zstd?|lz4|lzma)|rar|7z)"
+_WHOLE = re.compile(rf"(?:{_SUFFIX}|\.z\d\d)\Z", re.IGNORECASE)
+# `split` counts aa, ab, … or 00, 01, …, and 7-Zip 001, 002, … Later letters are more often a suffix, as in "a.tar.md".
+_PART = re.compile(
+    rf"(?i:{_SUFFIX}[._-]?(?:part|split|chunk)[._-]?)([a-z]{{2,3}}|[0-9]{{1,5}})\Z"
+    rf"|(?i:{_SUFFIX}[._-]?)(a?[a-f][a-z]|[0-9]{{2,5}})\Z"
+    r"|(?i:[._-]part[._-]?)(a?[a-f][a-z])\Z"
+)
+_MARK = re.compile(r"!(?:/|\Z)")
+
+
+def is_archive(name: str) -> bool:
+    """Whether a file's name or path means an archive, or any part of one. Kinds that only get a message count too."""
+    return bool(_WHOLE.search(end := name[-32:]) or _PART.search(end))
+
+
+def is_later_part(name: str, siblings: Container[str]) -> bool:
+    """Whether the file continues one of its ``siblings``, and is read through the first part. Takes names or paths."""
+    if re.search(r"\.z\d\d\Z", name):
+        return f"{name[:-2]}ip" in siblings
+    return (before := name_part(name, -1)) is not None and before in siblings
+
+
+def name_part(name: str, step: int) -> str | None:
+    """The name of the part that comes ``step`` after this one; None if there can be none."""
+    if (found := _PART.search(name[-32:])) is None:
+        return None
+    count = found[found.lastindex or 0]
+    stem, letters = name.removesuffix(count), string.ascii_lowercase
+    if count.isdigit():
+        return f"{stem}{int(count) + step:0{len(count)}}" if int(count) + step >= 0 else None
+    units = [len(letters) ** power for power in reversed(range(len(count)))]
+    number = step + sum(unit * letters.index(letter) for unit, letter in zip(units, count, strict=True))
+    if not 0 <= number < units[0] * len(letters):
+        return None
+    return stem + "".join(letters[number // unit % len(letters)] for unit in units)
+
+
+def name_stem(name: str) -> str:
+    """The name of an archive without its suffix and its part."""
+    return _WHOLE.sub("", _PART.sub("", name))
+
+
+def split_member(path: str) -> tuple[str, str] | None:
+    """The archive and the name in it, which is empty for ``ARCHIVE!``. None for any other path."""
+    for mark in _MARK.finditer(path) if "!" in path else ():
+        archive = path[: mark.start()]
+        if is_archive(archive) and not os.path.isdir(f"{archive.removeprefix('file://')}!"):  # noqa: PTH112 - never raises
+            return archive, path[mark.end() :]
+    return None
+
+
+def clean_name(name: str) -> str:
+    """A member's name with single forward slashes, and without ``./`` or a leading slash."""
+    return "/".join(part for part in name.replace("\\", "/").split("/") if part not in ("", "."))
+
+
+def decode_name(raw: bytes, fallback: str) -> str:
+    """A stored name, cleaned. Many programs write UTF-8 without saying so."""
+    raw = raw.partition(b"\0")[0]
+    try:
+        return clean_name(raw.decode())
+    except UnicodeDecodeError:
+        return clean_name(raw.decode(fallback))

@@ -1,0 +1,114 @@
+"""Finds out what kind an archive is, and writes its index as an SQLite file."""
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from tarfile import BLOCKSIZE
+
+from faceloom.storage._archives.entries import MOST_MEMBERS, Entry, FormatError
+from faceloom.storage._archives.gzips import Inflater, Point
+from faceloom.storage._archives.names import is_archive, name_part
+from faceloom.storage._archives.parts import Cursor, Parts
+from faceloom.storage._archives.tars import parse_header, scan_tar
+from faceloom.storage._archives.zips import HEADER, SPANNED, scan_zip
+
+FORMAT = 1
+"""Raise it whenever an archive would get another index."""
+NESTED = "is an archive inside an archive; unpack the outer one first"
+_NAME_LENGTH, _TEXT_BYTES = 4096, 512 << 20
+_SCHEMA = f"""
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE archive (kind, problem);
+    CREATE TABLE entries ({", ".join(Entry._fields)}, PRIMARY KEY (name));
+    CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
+"""
+_OVERLAP = """
+    SELECT 1 FROM (
+        SELECT start + packed + ? AS stop, lead(start) OVER (ORDER BY start) AS next FROM entries WHERE problem IS NULL
+    ) WHERE stop > next
+"""
+_COMPRESSED = "is compressed with {0}, which cannot be read in place; make a plain .tar of it with: {0} -d"
+_REFUSED = {
+    b"Rar!": "is a RAR archive, which is not supported; unpack it first",
+    b"7z\xbc\xaf": "is a 7z archive, which is not supported; unpack it first",
+    b"BZh": _COMPRESSED.format("bzip2"),
+    b"\xfd7zXZ": _COMPRESSED.format("xz"),
+    b"\x5d\0\0": _COMPRESSED.format("lzma"),
+    b"\x28\xb5\x2f\xfd": _COMPRESSED.format("zstd"),
+    b"\x04\x22\x4d\x18": _COMPRESSED.format("lz4"),
+    b"version https://git-lfs": "is only a Git LFS pointer; get the archive with: git lfs pull",
+    b"<!": "is a web page, not an archive; download it again",
+    b"<html": "is a web page, not an archive; download it again",
+}
+
+
+def write_index(parts: Parts, file: Path) -> None:
+    """Write a new index. It records the faults of the archive; errors of the storage are raised."""
+    parts.require_ranges()
+    with closing(sqlite3.connect(file)) as index, index:
+        index.executescript(_SCHEMA)
+        kind = problem = None
+        try:
+            kind = _find_kind(parts)
+            _insert(index, _scan(parts, kind, index))
+        except FormatError as error:
+            problem = str(error)
+        if kind == "zip" and index.execute(_OVERLAP, [HEADER.size]).fetchone():
+            index.execute("DELETE FROM entries")
+            problem = "has members that overlap, so it is damaged or made to expand without end; download it again"
+        index.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
+
+
+def _find_kind(parts: Parts) -> str:
+    """By content, since parts have no suffix and many a .tar.gz was unpacked by a browser."""
+    head, name = parts.read(0, BLOCKSIZE), parts.files[0].path.name
+    if parse_header(head):
+        return "tar"
+    if head.startswith(b"\x1f\x8b\x08"):
+        return "tgz"
+    if name[-4:-2].lower() == ".z" and name[-2:].isdigit():
+        raise FormatError(SPANNED)
+    for magic, problem in _REFUSED.items():
+        if head.startswith(magic):
+            raise FormatError(problem)
+    if (
+        head.startswith(b"PK")
+        or (b"PK\5\6\0\0" not in (tail := parts.read(parts.size - 22, parts.size))
+        and b"PK\5\6" in tail)
+    ):
+        return "zip"  # the last file of a spanned zip begins anywhere
+    if before := name_part(name, -1):
+        raise FormatError(f"is not the beginning of an archive; its part {before} is missing, or must be named instead")
+    raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
+
+
+def _scan(parts: Parts, kind: str, index: sqlite3.Connection) -> Iterator[Entry | Point]:
+    def find(name: str) -> Entry | None:
+        row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
+        return Entry(*row) if row else None
+
+    if kind == "zip":
+        return scan_zip(parts)
+    return scan_tar(parts, Inflater(parts) if kind == "tgz" else Cursor(parts), find)
+
+
+def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point]) -> None:
+    members = length = 0
+    for each in found:
+        if isinstance(each, Point):
+            index.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", each)
+            continue
+        members, length = members + 1, length + len(each.name) + len(each.content or b"")
+        if members > MOST_MEMBERS or length > _TEXT_BYTES:
+            raise FormatError("has too many members for one index; pack them into several archives")
+        if each.name:  # of two members with one name the later counts, as it does after unpacking
+            index.execute("REPLACE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)", _judge_name(each))
+
+
+def _judge_name(entry: Entry) -> Entry:
+    if len(entry.name) > _NAME_LENGTH:
+        return Entry(f"{entry.name[:100]}…", problem=f"has a name of more than {_NAME_LENGTH} characters; rename it")
+    if "/../" in f"/{entry.name}/":
+        return Entry(entry.name, problem="has a name that leads out of its folder; pack it without '..'")
+    return entry._replace(problem=NESTED) if is_archive(entry.name) else entry
