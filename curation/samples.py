@@ -9,6 +9,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import parquet_sources
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
@@ -58,15 +59,16 @@ def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
 def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     """Part and id of the clips that :func:`kept_samples` reads.
 
-    They come from the ledger, which also knows why a clip has no sample.
+    They come from the ledger, which also knows why a clip has no sample. A replaced clip is found only by its id.
     """
     dataset = location(dataset)
-    DatasetRecord.load(dataset)
+    replaced = Replaced(dataset, DatasetRecord.load(dataset).in_work(dataset))
     named = None if clip is None else (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
     refused: list[str] = []
     kept = 0
     for fragment, source in parquet_sources(sorted((dataset / LEDGER_FOLDER).glob("part-*.parquet"))):
-        for row in pq.read_table(source, columns=_LEDGER_COLUMNS, filters=named).to_pylist():
+        rows = pq.read_table(source, columns=_LEDGER_COLUMNS, filters=named)
+        for row in (rows if clip in rows["clip_id"].to_pylist() else replaced.without(rows)).to_pylist():
             if row["outcome"] == "kept":
                 kept += 1
                 yield int(fragment.stem.removeprefix("part-")), row["clip_id"]

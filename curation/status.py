@@ -18,6 +18,7 @@ from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
 
@@ -31,7 +32,7 @@ class Status:
     dataset: Path
     record: DatasetRecord
     ledger: pa.Table
-    """All rows, with only the columns that are needed to count outcomes."""
+    """All rows that are not replaced, with only the columns that are needed to count outcomes."""
     blocks: int
     """Number of committed blocks."""
     drivers: tuple[Sighting, ...]
@@ -57,6 +58,10 @@ class Status:
         """None until the run is complete, when people and copies can be known."""
         return SampleTable(self.dataset, self.record) if self.record.complete else None
 
+    @cached_property
+    def _clips(self) -> int:
+        return self.record.manifest.clips - Replaced(self.dataset, self.record).count_clips()
+
     @property
     def _of_manifest(self) -> pa.Table:
         # A repacked dataset has no manifest; its record counts samples instead of clips.
@@ -67,7 +72,7 @@ class Status:
         counts = outcome_counts(self._of_manifest)
         return {
             "complete": self.record.complete,
-            "clips": self.record.manifest.clips,
+            "clips": self._clips,
             "decided": self.clips_decided,
             "outcomes": [{"outcome": o, "because": b, "clips": n} for o, b, n in counts],
             "samples": self.samples,
@@ -88,7 +93,7 @@ class Status:
         if any(driver.at_work for driver in of_base):
             state = "a driver is working on it"
         lines = [
-            f"{self.dataset}: {self.clips_decided} of {counted(manifest.clips, 'clip')} decided, "
+            f"{self.dataset}: {self.clips_decided} of {counted(self._clips, 'clip')} decided, "
             f"{counted(self.samples, 'sample')}; {state}"
         ]
         if not self.record.complete:

@@ -23,6 +23,7 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import expect_files
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.places import fragments
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.signatures import gathered
 from faceloom.shards._format.storage import write_table
 from faceloom.shards._format.tracks import track_of
@@ -167,9 +168,9 @@ def kept_clips(root: AnyPath) -> pa.Table:
     import duckdb  # slow to import
 
     root = location(root)
-    tables = []
+    tables, replaced = [], read_replaced(root)
     for _, fragment in fragments(root, list(_ASKED)):
-        table = fragment
+        table = replaced.without(fragment)
         for name in _ASKED.keys() - set(table.column_names):
             table = table.append_column(name, pa.nulls(len(table), _ASKED[name]))
         tables.append(table.select(list(_ASKED)).cast(pa.schema(_ASKED.items())))

@@ -30,6 +30,7 @@ from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.left_out import describe_barred
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import kept_out
@@ -92,7 +93,7 @@ def repack(
 ) -> Repacked:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
-    Samples that were dropped in review stay behind. With the ``scope`` "training", so do worse copies and people who were not
+    Dropped and replaced samples stay behind. With the ``scope`` "training", so do worse copies and people who were not
     chosen. Then ``meta.json`` has each sample's caption, prompt and person, and no signatures or embeddings come along.
 
     Every shard but the last has ``samples_per_shard`` samples. They keep their order, or are permuted across all shards
@@ -153,6 +154,7 @@ def repack(
                 "config": {**record.config, "repacked_from": origin | before},
                 "licences": _licences(record, loaded[0], parts),
                 "manifest": manifest,
+                "revisions": (),
             }
             new, copied = unfinished[path], [(layer, parts) for layer in loaded]
             new.record = _write(table, new.folder, record.model_copy(update=update), copied)
@@ -272,15 +274,19 @@ def _within_scope(
 ) -> tuple[npt.NDArray[np.int64], tuple[str, ...]]:
     """The rows ``order`` that are in ``scope``, and a note on the others."""
     ids, for_training = base.rows["clip_id"].take(pa.array(order)), scope == "training"
-    outside = pc.is_in(ids, table.left_out("training" if for_training else "not_dropped")["clip_id"]).to_numpy()
+    left_out = table.left_out("training" if for_training else "not_dropped")
+    outside = pc.is_in(ids, left_out["clip_id"]).to_numpy()
     if not outside.any():
         return order, ()
     if for_training:
         note = str(table.training_note(ids))
         refusal = f"{note}; see why: faceloom review {base.root}"
     else:
-        note = f"left out: {counted(int(outside.sum()), 'sample', grouped=True)} dropped in review"
+        left_out = left_out.filter(pc.is_in(left_out["clip_id"], ids))
+        note = f"left out: {describe_barred(left_out)}"
         refusal = f"all selected samples were dropped in review; restore some: faceloom review {base.root}"
+        if table.sources.replaced.among(left_out).any():
+            refusal = f"all selected samples are {note}; select others"
     if outside.all():
         raise UserError(refusal)
     return order[~outside], (note,)

@@ -20,6 +20,7 @@ from faceloom.host._counting import counting
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.receipts import KeptOut, kept_out
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage.location import location
 
@@ -77,12 +78,12 @@ def reselect_dataset(
 
 def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
     """The clips of some of ``parts``, the same every time, and their seconds of footage."""
-    drawn, seconds = {}, 0.0
+    drawn, seconds, replaced = {}, 0.0, read_replaced(dataset)
     for part in np.random.default_rng(0).permutation(parts).tolist():
         if seconds >= most_s:
             break
         (rows,) = read_fragments([ledger_path(dataset, part)], [*COLUMNS, "duration_s"])
-        drawn[part] = manifest_rows(rows)
+        drawn[part] = manifest_rows(replaced.without(rows))
         seconds += pc.sum(drawn[part]["duration_s"]).as_py() or 0.0
     return drawn, seconds
 

@@ -30,6 +30,8 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.receipts import KeptOut, kept_out, refuse_put_back
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.sources import Moves
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards._format.tracks import with_decided_stretches
 from faceloom.shards.repack import Repacked, open_source, rewrite
@@ -71,8 +73,10 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     record, _ = open_source(dataset, out)
     was = recorded_config(record.config)
     now = reconfigured(was, source, overrides)
-    ledger = read_ledger(dataset)
-    refuse_put_back(dataset, ledger)
+    whole = read_ledger(dataset)
+    refuse_put_back(dataset, whole)
+    replaced = Replaced(dataset, record)
+    ledger = replaced.without(whole)
     result = what_if(ledger, was, now)
     _refuse(dataset, result)
     decided = redecided(ledger, result)
@@ -82,7 +86,10 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
             "be curated again; run `faceloom what-if` to see why"
         )
     # Written before the dataset: once the dataset exists, the work counts as done.
-    recompute = _write_recompute(ledger, result, now, out, kept_out(dataset))
+    recompute = _write_recompute(Moves(dataset).follow(ledger), result, now, out, kept_out(dataset))
+    if replaced:  # their rows stay as they are, and the new record lists them too
+        decided = pa.concat_tables([decided, whole.filter(replaced.among(whole))])
+        decided = decided.take(pc.index_in(whole["clip_id"], decided["clip_id"]))
     return Applied(rewrite(dataset, out, decided, _with_changes(record.config, result)), result, recompute)
 
 

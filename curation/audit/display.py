@@ -203,6 +203,8 @@ def _headlines(story: Story, config: CurationConfig | None) -> Iterator[tuple[st
     yield "outcome", outcome["outcome"] + words.get(outcome["outcome"], "")
     if any(asked.rule == outcome["rule"] for asked in story.rules) and outcome["value"] is not None:
         yield "reason", in_words(outcome["rule"], outcome["value"], outcome["threshold"], config)
+    if revision := clip.get("revision"):
+        yield "revision", f"{revision}: it was decided again, and its earlier rows no longer count"
     if why := story.left_out.get(clip["clip_id"]):
         yield "left out", f"of exports and training: {why}"
     others = Counter(why for name, why in story.left_out.items() if name != clip["clip_id"])

@@ -22,8 +22,9 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.left_out import DROPPED, reasons_of
+from faceloom.shards._format.left_out import DROPPED, REPLACED, reasons_of
 from faceloom.shards._format.people_of_samples import lanes_with
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._format.verdicts import read_verdicts
 from faceloom.shards.dataset import DatasetRecord, tar_path
@@ -98,7 +99,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     dataset = find_dataset(dataset)
     record = DatasetRecord.load(dataset)
     tables = views(dataset)
-    row, part = _row(tables["ledger"], dataset, clip)
+    replaced = set(read_replaced(dataset).ids.to_pylist())
+    row, part = _row(tables["ledger"], dataset, clip, replaced)
     config = recorded_config(record.config)
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
@@ -128,7 +130,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
         stretches=tuple(_stretches(dataset, window_frames(record), tables["ledger"], row)),
-        left_out=_with_drops(dataset, part, reasons_of(left_out)),
+        left_out=_with_drops(dataset, part, reasons_of(left_out))
+        | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED),
     )
 
 
@@ -145,13 +148,14 @@ def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
     return f"{source_key} [{t0_s:.6g} s to {'the end' if t1_s is None else f'{t1_s:.6g} s'}]"
 
 
-def _row(ledger: ds.Dataset, dataset: Path, clip: str) -> tuple[dict[str, Any], int]:
+def _row(ledger: ds.Dataset, dataset: Path, clip: str, replaced: set[str]) -> tuple[dict[str, Any], int]:
     is_named = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
     try:
         rows = ledger.to_table(filter=is_named).to_pylist()
     except (pa.ArrowException, OSError) as error:
         raise UserError(f"{error}; to see what is damaged, run: faceloom verify {dataset}") from None
     found = [row for row in rows if row["clip_id"] == clip] or [row for row in rows if row.get("of_clip") is None]
+    found = [row for row in found if row["clip_id"] not in replaced] or found
     if not found:
         raise UserError(
             f"{dataset} has no decided clip with the id or source key {clip}; to list its clips, run: "

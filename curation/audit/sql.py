@@ -76,6 +76,8 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
         tables["copies"] = ds.dataset(read_copies(dataset))
     if has_people(dataset):
         tables["people"] = _dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
+        if table.sources.replaced and "people" in query.lower():
+            tables["people"] = ds.dataset(table.sources.replaced.without(tables["people"].to_table()))
     joined, selects = _join(table, tables, query)
     with _stretches(dataset, query) as stretches, closed_database(joined | stretches, selects) as connection:
         try:

@@ -12,10 +12,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation import _batches
-from faceloom.curation._batches import Fragments, Numbering
+from faceloom.curation._batches import Fragments, Numbering, read_current
 from faceloom.curation._vision.leap_marks import shots_differ
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
-from faceloom.curation.ledger import SCHEMA, read_fragments, read_ledger
+from faceloom.curation.ledger import SCHEMA, read_fragments
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
 from faceloom.curation.rules.redecide import (
@@ -150,7 +150,7 @@ def what_if_with_clips(
     dataset = find_dataset(dataset)
     was = recorded_config(DatasetRecord.load(dataset).config)
     now = reconfigured(was, source, overrides)
-    ledger = read_ledger(dataset, [*ledger_columns(was), "source_key", "t0_s", "t1_s"])
+    ledger = read_current(dataset, [*ledger_columns(was), "source_key", "t0_s", "t1_s"])
     return what_if(ledger, was, now), ledger
 
 

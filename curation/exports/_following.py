@@ -31,6 +31,7 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.left_out import reasons_of
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.storage import file_names, write_table
 
 
@@ -100,7 +101,7 @@ def follow(
     if moved_here:
         begin()
     reasons = {}
-    if has_file(dataset, DECISIONS_NAME) or ASIDE in file_names(out):
+    if has_file(dataset, DECISIONS_NAME) or ASIDE in file_names(out) or read_replaced(dataset):
         left_out = SampleTable(dataset).left_out()
         reasons = reasons_of(left_out.filter(pc.is_null(left_out["instead"])))  # copies depend on what is cut
     moved = follow_drops(out, target, done, reasons, begin)

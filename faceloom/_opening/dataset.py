@@ -38,7 +38,7 @@ class Dataset:
 
     - ``"training"``: what ``faceloom train`` and exports get;
     - ``"not_dropped"``: also worse copies, and people whom ``--person`` did not choose;
-    - ``"stored"``: also the samples that were dropped in review.
+    - ``"stored"``: also the samples that were dropped in review, or replaced when their source was decided again.
 
     ``where`` is a SQL condition on the columns of :meth:`samples`, and needs DuckDB. Everything here raises
     :class:`UserError` for a wrong argument or a lost or damaged table, and :class:`DamageError` for a damaged shard.
@@ -164,7 +164,8 @@ class Dataset:
 
     def _repr_html_(self) -> str:
         table = SampleTable(self.path)
-        record, left_out, people = table.record, table.left_out(), table.sources.people["person"].unique()
+        record, left_out, lanes = table.record, table.left_out(), table.sources.people
+        people = table.sources.replaced.without(lanes.rename_columns({"track": "clip_id"}))["person"].unique()
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {
             "dataset": self.path,

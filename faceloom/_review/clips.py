@@ -15,6 +15,7 @@ from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.captions import COLUMNS
 from faceloom.shards._format.places import read_samples
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 
 MOST_SAMPLES = 2_000_000
@@ -36,6 +37,7 @@ class Clips:
     captions: pa.Array
     words: pa.Array
     doubts: Doubts
+    replaced: Replaced
 
     @classmethod
     def of(cls, dataset: Path, default: str) -> "Clips":
@@ -49,7 +51,7 @@ class Clips:
         config = recorded_config(record.config)
         table = SampleTable(dataset, record, reviewed=False)
         names = sorted({*statistics_of(config), _WORDS}.intersection(table.schema.names))
-        rows = table.read(["clip_id", *COLUMNS, *names], "stored")
+        rows = table.read(["clip_id", *COLUMNS, *names], "not_dropped")  # no drop counts here
         samples = read_samples(dataset, table.sources.parts)
         samples = samples.filter(pc.is_in(samples["clip_id"], rows["clip_id"])).combine_chunks()
         said = zip(*(rows[name].to_pylist() for name in COLUMNS), strict=True)
@@ -57,7 +59,16 @@ class Clips:
         words = rows[_WORDS].combine_chunks() if _WORDS in names else pa.nulls(len(rows), pa.string())
         known = {name: np.asarray(rows[name], np.float64) for name in names if name != _WORDS}
         trigger = table.sources.captions.trigger
-        return cls(config, samples, default, trigger, captions, words, Doubts.of(known, len(rows), config))
+        return cls(
+            config,
+            samples,
+            default,
+            trigger,
+            captions,
+            words,
+            Doubts.of(known, len(rows), config),
+            table.sources.replaced,
+        )
 
     def row_of(self, clip_id: str) -> int:
         """Raises :class:`UserError` if there is no such sample."""

@@ -28,7 +28,9 @@ class People:
     """
 
     def __init__(self, dataset: Path, clips: Clips) -> None:
-        self.lanes, self._clips = read_people(dataset).combine_chunks(), clips
+        self.stored = read_people(dataset).combine_chunks()
+        """With the replaced lanes, by which a decision may give a person."""
+        self.lanes, self._clips = clips.replaced.without(self.stored), clips
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
         self.ids, self.of_lane = coded.dictionary, np.asarray(coded.indices, np.intp)

@@ -25,7 +25,7 @@ from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, append_decisions, in_force, read_decisions
 from faceloom.shards._format.trigger import with_trigger
-from faceloom.shards._format.verdicts import Judge, people_of
+from faceloom.shards._format.verdicts import Judge
 from faceloom.shards._people.run import find_people
 
 STATUSES = ("new", "kept", "dropped", "left out")
@@ -99,7 +99,7 @@ class State:
             self._others, self._instead = (
                 clips.aligned(others["clip_id"], others[name]) for name in ("reason", "instead")
             )
-            self._judge = Judge(clips.samples, people.lanes)
+            self._judge = Judge(clips.samples, people.stored, clips.replaced.read_samples())
             self.columns = Columns(self.dataset, clips)
         if anew:
             self.edition, self._rejected = secrets.token_hex(4), None
@@ -184,7 +184,7 @@ class State:
         self.dropped_people = set[str]()
         for each in self.in_force:
             if each.of == "person" and each.action in ("drop", "keep"):
-                ids = set(people_of(each, self.people.places, self.people.lanes))
+                ids = set(self._judge.find_people(each))
                 self.dropped_people = self.dropped_people | ids if each.action == "drop" else self.dropped_people - ids
         self.revision += 1
 

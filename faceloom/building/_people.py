@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.host._plural import counted
+from faceloom.shards._format.replaced import read_replaced
 
 
 @dataclass(frozen=True)
@@ -26,5 +27,7 @@ def sort_people(dataset: Path, reused: Path | None) -> People:
     """Find the people in ``dataset``, if its settings ask for that."""
     from faceloom.shards._people.run import find_people  # imports SciPy
 
-    people = find_people(dataset, "build", reused).select(["person", "track"])
+    people = read_replaced(dataset).without(
+        find_people(dataset, "build", reused).select(["clip_id", "person", "track"])
+    )
     return People(len(people["person"].unique()), len(people.drop_null()["person"].unique()))

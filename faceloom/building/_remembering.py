@@ -36,7 +36,9 @@ def remember(
     if not may_have_catalogue(dataset):
         return compute()
     record, (memo, notes) = DatasetRecord.load(dataset), read_memo(dataset, name)
-    stamp = fingerprint(code=[faceloom.__version__, _REVISION], ledger=record.ledger, given=given)
+    stamp = fingerprint(
+        code=[faceloom.__version__, _REVISION], ledger=record.ledger, revisions=len(record.revisions), given=given
+    )
     if notes.get("stamp") == stamp:
         return cast(_Json, json.loads(memo[0][0].as_py()))
     result = compute()

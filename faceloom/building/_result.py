@@ -11,13 +11,14 @@ import pyarrow.compute as pc
 
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
-from faceloom.curation._batches import Fragments
+from faceloom.curation._batches import Fragments, read_current
 from faceloom.curation._time.account import Account, Cost, account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.words import clock, reason
 from faceloom.curation.config import recorded_config
-from faceloom.curation.ledger import manifest_rows, read_ledger
+from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 
 _COLUMNS = ["of_clip", "source_key", "path", "outcome", "error", "message"]
@@ -72,7 +73,7 @@ class BuildResult:
     @property
     def ledger(self) -> pa.Table:
         """Outcome and statistics of every clip and further window, read from the dataset."""
-        return read_ledger(self.dataset)
+        return read_current(self.dataset)
 
 
 def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:
@@ -118,7 +119,7 @@ def result_of(request: Request, exported: int | None) -> BuildResult:
         kept=outcomes["kept"],
         rejected=outcomes["rejected"],
         failed=outcomes["failed"],
-        samples=sum(shard.samples for shard in record.shards),
+        samples=sum(shard.samples for shard in record.shards) - len(Replaced(root, record).read_samples()),
         exported=exported,
         seconds_in=account.seconds,
         seconds_out=account.kept_seconds,

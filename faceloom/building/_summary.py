@@ -22,6 +22,7 @@ from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import describe_barred
 from faceloom.shards._format.measures import find_measure
 
 
@@ -37,7 +38,9 @@ def count_yield(request: Request, exported: Exported) -> Totals:
     """Count the complete dataset, and bring its inventory and its card up to date."""
     table = SampleTable(request.dataset)
     of_tars = record_contents(table, exported=request.target is not None)
-    return Totals(result_of(request, exported.clips), [*count_drops(table), *of_tars])
+    old = table.sources.barred.filter(table.sources.replaced.among(table.sources.barred))
+    of_old = [f"note: exports and training leave out {describe_barred(old)}"] if len(old) else []
+    return Totals(result_of(request, exported.clips), [*of_old, *count_drops(table), *of_tars])
 
 
 @dataclass(frozen=True)

@@ -29,6 +29,7 @@ def people(
 
     If the dataset has changed since its faces were sorted into people, they are sorted again first.
     """
+    from faceloom.shards._format.replaced import Replaced
     from faceloom.shards._people.listing import list_people
     from faceloom.shards._people.run import find_people
     from faceloom.shards._selecting.traits import read_traits
@@ -41,7 +42,7 @@ def people(
                 f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
-        samples = read_traits(dataset, record)
+        lanes, samples = Replaced(dataset, record).without(lanes), read_traits(dataset, record)
         found = list_people(lanes, samples.track.names.take(samples.track.codes), samples.seconds)
     if as_json:
         print_json({"dataset": str(dataset), "people": found})

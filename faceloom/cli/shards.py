@@ -96,6 +96,7 @@ def shards_composition(
     With --where, caps or --take, it shows what `shards repack` would select.
     """
     from faceloom.shards._contents.table import SampleTable
+    from faceloom.shards._format.left_out import describe_barred
     from faceloom.shards._selecting.choosing import choose
     from faceloom.shards._selecting.composition import choice_lines, composition, composition_lines
     from faceloom.shards._selecting.selection import selection_of
@@ -113,7 +114,7 @@ def shards_composition(
         told = choice_lines(traits, selection, allowed, shown)
     made = composition(traits.take(shown), top)
     if dropped.any():
-        made["notes"].append(f"not counted: {counted(int(dropped.sum()), 'sample', grouped=True)} dropped in review")
+        made["notes"].append(f"not counted: {describe_barred(table.left_out('not_dropped'))}")
     if note := table.training_note(traits.clip_id.filter(shown)):
         made["notes"].append(note)
     if not record.complete:

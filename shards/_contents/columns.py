@@ -10,8 +10,9 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format import captions, people, relations
 from faceloom.shards._format.id_index import IdIndex
-from faceloom.shards._format.left_out import SCHEMA, read_dropped, read_left_out
+from faceloom.shards._format.left_out import REPLACED, read_barred, read_left_out
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_values
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.trigger import with_trigger
@@ -69,14 +70,24 @@ class Sources:
             return []
 
     @cached_property
+    def replaced(self) -> Replaced:
+        """By the record."""
+        return Replaced(self.root, self.record)
+
+    @cached_property
+    def barred(self) -> pa.Table:
+        """See :func:`read_barred`."""
+        return read_barred(self.root, self.parts, self.replaced, reviewed=self.reviewed)
+
+    @property
     def dropped(self) -> pa.Table:
-        """See :func:`read_dropped`."""
-        return read_dropped(self.root, self.parts) if self.reviewed else SCHEMA.empty_table()
+        """The rows of :attr:`barred` that a review has caused."""
+        return self.replaced.without(self.barred)
 
     @cached_property
     def left_out(self) -> pa.Table:
         """See :func:`read_left_out`."""
-        return read_left_out(self.root, self.parts, self.dropped)
+        return read_left_out(self.root, self.parts, self.barred)
 
 
 @dataclass(frozen=True, eq=False)
@@ -107,7 +118,7 @@ def relation_columns(sources: Sources) -> Iterator[Columns]:
 
 
 def left_out_columns(sources: Sources) -> Iterator[Columns]:
-    """Why training leaves a sample out: for a decision, for its person, or as a copy."""
+    """Why training leaves a sample out: for a decision, for its person, or as a copy. It also marks every replaced row."""
     yield Columns(_texts(LEFT_OUT), partial(_read_left_out, sources))
 
 
@@ -140,9 +151,8 @@ def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
 
 
 def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
-    return _look_up(
-        rows["clip_id"], sources.left_out.select(["clip_id", "reason"]).rename_columns({"reason": LEFT_OUT})
-    )
+    reasons = _look_up(rows["clip_id"], sources.left_out.select(["clip_id", "reason"]))["reason"]
+    return pa.table({LEFT_OUT: pc.if_else(sources.replaced.among(rows), REPLACED, reasons)})
 
 
 def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:

@@ -20,7 +20,7 @@ from faceloom.shards._format.places import committed_parts, fragments
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["stored", "not_dropped", "training"]
-"""All samples in the tars; without the reviewers' drops; also without worse copies and people who were not chosen."""
+"""All samples in the tars; without dropped and replaced ones; also without worse copies and people who were not chosen."""
 IN_META = ("caption", "caption_from", PROMPT, "person", "person_name")
 """The columns that a trainer gets in ``meta.json``."""
 _BATCH_ROWS, _BATCH_PARTS = 65_536, 512
@@ -53,7 +53,7 @@ class SampleTable:
             raise UserError(f"there is no scope {scope!r}; give one of {', '.join(get_args(Scope))}")
         if scope == "stored":
             return left_out.SCHEMA.empty_table()
-        return self.sources.left_out if scope == "training" else self.sources.dropped
+        return self.sources.left_out if scope == "training" else self.sources.barred
 
     def count(self, scope: Scope = "training") -> int:
         """The number of samples in ``scope``."""

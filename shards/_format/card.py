@@ -28,9 +28,10 @@ from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
 from faceloom.shards._format.ledger_reading import LEDGER, read_files
-from faceloom.shards._format.left_out import count_reasons, read_left_out
+from faceloom.shards._format.left_out import count_reasons, read_barred, read_left_out
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.prompts import PROMPTS_NAME
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
@@ -128,9 +129,10 @@ def _feature(field: Field) -> dict[str, Any]:
 
 def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:
     downloads, tracks = Counter[tuple[str, str]](), []
+    replaced, parts = Replaced(root, record), range(record.manifest.blocks)
 
     def read_ledger() -> Iterator[pa.Table]:
-        for table in _read_volumes(root, record):
+        for table in map(replaced.without, _read_volumes(root, record)):
             kept = table.filter(pc.equal(table["outcome"], "kept"))
             downloads.update(_count_downloads(kept))
             if len(people):
@@ -151,7 +153,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
-    yield from _training(root, record, read_left_out(root, range(record.manifest.blocks)))
+    yield from _training(root, record, read_left_out(root, parts, read_barred(root, parts, replaced)))
     yield "## Sources and licences\n"
     yield "The licences are as they were given with the footage. A kept clip may have several samples.\n"
     counted = ("clips", "kept", "rejected", "failed", "samples")

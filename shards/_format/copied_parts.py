@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.shards._format import receipts
 from faceloom.shards._format.captions import Caption, write_captions
+from faceloom.shards._format.sources import Moves
 from faceloom.shards._format.spreading import map_large, map_small
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.stored_layer import StoredLayer, open_fragment, read_fragment
@@ -82,17 +83,20 @@ def copy_parts(
         for number, (numbers, of_part) in enumerate(zip(parts, labels, strict=True))
     )
     nbytes = sum(file.bytes for file in layer.record.shards) * sum(map(len, parts)) // max(1, len(layer.rows))
-    written = list(map_large([layer.root, out], partial(_copy, empty, out, run, in_meta), jobs, len(parts), nbytes))
+    copy = partial(_copy, empty, out, run, in_meta, Moves(layer.root) if layer.name == BASE_LAYER else None)
+    written = list(map_large([layer.root, out], copy, jobs, len(parts), nbytes))
     return {"shards": tuple(file for file, _ in written), "ledger": tuple(sha256 for _, sha256 in written)}
 
 
-def _copy(layer: StoredLayer, out: Path, run: str, in_meta: bool, job: _Job) -> tuple[LayerFile, str]:
+def _copy(
+    layer: StoredLayer, out: Path, run: str, in_meta: bool, moves: Moves | None, job: _Job
+) -> tuple[LayerFile, str]:
     rows = _fetch_rows(layer, job.parts, job.rows) if isinstance(job.rows, np.ndarray) else job.rows
     labels = {row["clip_id"]: {name: row[name] for name in row if name != "clip_id"} for row in job.labels}
     captions = {clip: Caption(row["caption"], row["caption_from"]) for clip, row in labels.items() if row["caption"]}
     if captions:
         write_captions(out, job.number, captions)
-    layer = replace(layer, rows=rows, part=job.parts)
+    layer = replace(layer, rows=rows if moves is None else moves.follow(rows), part=job.parts)
     return layer.write_part(out, job.number, np.arange(len(rows)), run, captions, labels if in_meta else {})
 
 

@@ -4,6 +4,7 @@ It is computed from the decisions and a few narrow tables, so it is never outdat
 """
 
 from collections.abc import Sequence
+from functools import reduce
 from pathlib import Path
 
 import numpy as np
@@ -11,15 +12,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.host._plural import counted
 from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.people import has_choice, read_people
+from faceloom.shards._format.replaced import Replaced, read_replaced
 from faceloom.shards._format.sample_places import IDS, read_places
 from faceloom.shards._format.verdicts import find_dropped_and_kept
 from faceloom.shards._format.worse_copies import left_out, read_copies
 
 OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
-DROPPED = "was dropped in review"
-REASONS = (DROPPED, OTHER_PERSON, IS_COPY)
+DROPPED, REPLACED = "was dropped in review", "was replaced when its source was decided again"
+REASONS = (DROPPED, REPLACED, OTHER_PERSON, IS_COPY)
 """How the reasons begin. That of a copy goes on with the source of the better one."""
 _DROPPED_TOO = f", which {DROPPED}"
 SCHEMA = pa.schema(
@@ -28,28 +31,37 @@ SCHEMA = pa.schema(
 """``instead`` has the samples that take this one's place. It is null for a sample that is not wanted in any case."""
 
 
-def read_left_out(root: Path, parts: Sequence[int] | None = None, dropped: pa.Table | None = None) -> pa.Table:
-    """A row for each such sample of the dataset ``root``. ``dropped`` is :func:`read_dropped`, if that is known.
+def read_left_out(root: Path, parts: Sequence[int] | None = None, barred: pa.Table | None = None) -> pa.Table:
+    """A row for each such sample of the dataset ``root``. ``barred`` is :func:`read_barred`, if that is known.
 
     A caller that knows all ``parts`` of the dataset spares a listing, which some storages refuse. Raises :class:`UserError`
     if a file is lost or damaged.
     """
-    dropped = read_dropped(root, parts) if dropped is None else dropped
-    others = pa.concat_tables([dropped, _without(_not_chosen(root, parts), dropped)])
+    barred = read_barred(root, parts, read_replaced(root)) if barred is None else barred
+    others = pa.concat_tables([barred, _without(_not_chosen(root, parts), barred)])
     copies = despite(_without(_worse_copies(root), others), others["clip_id"].combine_chunks())
     return pa.concat_tables([others, copies])
 
 
-def read_dropped(root: Path, parts: Sequence[int] | None = None) -> pa.Table:
+def read_barred(root: Path, parts: Sequence[int] | None, replaced: Replaced, *, reviewed: bool = True) -> pa.Table:
+    """The rows of :func:`read_left_out` for the ``replaced`` samples and, if ``reviewed``, :func:`read_dropped`."""
+    old = replaced.read_samples(parts)
+    dropped = read_dropped(root, parts, old) if reviewed else SCHEMA.empty_table()
+    return pa.concat_tables([_unwanted(old, REPLACED), dropped])
+
+
+def read_dropped(root: Path, parts: Sequence[int] | None = None, replaced: pa.Table | None = None) -> pa.Table:
     """Those rows of :func:`read_left_out` that a review has caused: the dropped samples, and their worse copies.
 
     A fault in the picture is in the copies, too. So a copy takes the place of a dropped sample only if a reviewer keeps it.
+    ``replaced`` has the replaced samples, if they are known. None of them counts as dropped.
     """
-    drops, kept = find_dropped_and_kept(root, parts)
+    replaced = read_replaced(root).read_samples(parts) if replaced is None else replaced
+    drops, kept = find_dropped_and_kept(root, parts, replaced)
     if not len(drops):
         return SCHEMA.empty_table()
-    dropped = _unwanted(drops, DROPPED)
-    copies = _without(_without(_worse_copies(root), dropped), kept)
+    dropped = _unwanted(_without(drops, replaced), DROPPED)
+    copies = reduce(_without, (dropped, kept, replaced), _worse_copies(root))
     copies = copies.filter(_is_replaced_by(copies, dropped["clip_id"]))
     return pa.concat_tables(
         [dropped, _unwanted(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_TOO, ""))]
@@ -94,13 +106,18 @@ def group_by_part(rows: pa.Table) -> dict[int, str]:
     return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
 
 
+def describe_barred(rows: pa.Table) -> str:
+    """Such as "2 samples dropped in review", for some ``rows`` of :func:`read_barred`."""
+    replaced = pc.sum(pc.equal(rows["reason"], REPLACED), min_count=0).as_py()
+    counts = {"dropped in review": len(rows) - replaced, "from before a source was decided again": replaced}
+    return ", ".join(f"{counted(count, 'sample', grouped=True)} {words}" for words, count in counts.items() if count)
+
+
 def count_reasons(rows: pa.Table) -> str:
     """Such as "2 dropped in review, 1 with a better copy". It names no source and no person."""
-    dropped, others = (
-        pc.sum(pc.ends_with(rows["reason"], each), min_count=0).as_py() for each in (DROPPED, OTHER_PERSON)
-    )
-    counts = {"dropped in review": dropped, "of people who were not chosen": others}
-    counts["with a better copy"] = len(rows) - dropped - others
+    ends = {"dropped in review": DROPPED, "replaced": REPLACED, "of people who were not chosen": OTHER_PERSON}
+    counts = {words: pc.sum(pc.ends_with(rows["reason"], end), min_count=0).as_py() for words, end in ends.items()}
+    counts["with a better copy"] = len(rows) - sum(counts.values())
     return ", ".join(f"{count:,} {words}" for words, count in counts.items() if count)
 
 

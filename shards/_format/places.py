@@ -32,7 +32,9 @@ SAMPLES = pa.schema(
 OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 SLACK_S = 0.1
 """Spans that overlap by no more than this only touch. Another cut may move a border by a frame."""
-_MOST_ANCHORS = 5
+_MOST_ANCHORS, _MOST_OF = 5, 0.5
+_ROUNDING = 0.001
+"""Of the times and faces of places."""
 
 Rows = NDArray[np.intp]
 
@@ -128,6 +130,21 @@ class Places:
             named = self._of_sample(number, place.sample)
             found = np.append(found, named[np.isnan(self.t0_s[named])])
         return np.sort(found)
+
+    def match(self, place: Place) -> Rows:
+        """The lane that has this very place. If there is none, as after another analysis, the lanes mostly within it."""
+        rows = self.at(place, _MOST_OF)
+        if len(rows) < 2 or place.t0_s is None or place.t1_s is None:
+            return rows
+        off = np.maximum(np.abs(self.t0_s[rows] - place.t0_s), np.abs(self.t1_s[rows] - place.t1_s))
+        if place.face is not None:
+            off = np.fmax(off, np.abs(self._faces[rows].reshape(-1, 4) - place.face).max(axis=1))
+        return rows[off <= _ROUNDING] if off.min() <= _ROUNDING else rows
+
+    def of_source(self, place: Place) -> Rows:
+        """All rows of the source of ``place``."""
+        number = self._numbers.get((place.dataset, place.source))
+        return np.asarray(() if number is None else self._lists[number].values, np.intp)
 
     def _source(self, number: int) -> _Source:
         if number not in self._timed:

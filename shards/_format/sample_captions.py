@@ -21,6 +21,7 @@ from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._format.places import read_samples
 from faceloom.shards._format.prompts import read_prompts
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.verdicts import Judge
 
 FROM_LABEL, FROM_REVIEW = "label", "review"
@@ -38,6 +39,7 @@ class SampleCaptions:
         self.trigger = None if prompts is None else prompts.trigger
         decisions = in_force(read_decisions(root)) if reviewed else []
         self._decisions = [each for each in decisions if each.action == "caption"]
+        self._replaced = read_replaced(root).read_samples() if self._decisions else None
 
     def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
         """The captions of ``part`` by clip id. Labels count only for the given ``rows`` of its ledger."""
@@ -66,7 +68,7 @@ class SampleCaptions:
         samples = samples.filter(pc.is_in(samples["source_key"], named))
         sources = set(samples["source_key"].to_pylist())
         here = [each for each in self._decisions if any(place.source in sources for place in each.places)]
-        texts = Judge(samples, None).verdicts(here).captions if here else {}
+        texts = Judge(samples, None, self._replaced).verdicts(here).captions if here else {}
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 
 

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 from faceloom.shards._format.decisions import Decision, Place, in_force, read_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import SAMPLES, SLACK_S, Places, read_samples
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.reviewed_people import followed
 from faceloom.shards._format.sample_places import IDS, read_places
 
@@ -46,10 +47,12 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:
     if not decisions:
         return Verdicts(SAMPLES.empty_table())
     people = read_people(root, OF_PEOPLE) if any(each.of == "person" for each in decisions) else None
-    return Judge(read_samples(root, parts), people).verdicts(decisions)
+    return Judge(read_samples(root, parts), people, read_replaced(root).read_samples()).verdicts(decisions)
 
 
-def find_dropped_and_kept(root: Path, parts: Sequence[int] | None) -> tuple[pa.Table, pa.Table]:
+def find_dropped_and_kept(
+    root: Path, parts: Sequence[int] | None, replaced: pa.Table | None = None
+) -> tuple[pa.Table, pa.Table]:
     """The :data:`IDS` of the ``drops`` of :func:`read_verdicts`, and if anything was dropped, of its ``kept``.
 
     Only the samples of sources that a decision names are judged one by one. All others share the fate of their person.
@@ -73,7 +76,7 @@ def find_dropped_and_kept(root: Path, parts: Sequence[int] | None) -> tuple[pa.T
         # To the judge, no lanes at all would mean that nobody has looked for people.
         lanes = people.filter(is_near).combine_chunks() if pc.any(is_near).as_py() else people[:1]
         is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(of_people, lanes, people)))
-    verdicts = Judge(named, lanes).verdicts(decisions)
+    verdicts = Judge(named, lanes, replaced).verdicts(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(np.arange(len(named)), list(verdicts.drops))
     return samples.select(IDS).filter(is_dropped), named.select(IDS).take(pa.array(sorted(verdicts.kept), pa.int64()))
 
@@ -97,15 +100,22 @@ def people_at(lanes: Places, person: pa.ChunkedArray | pa.Array, anchors: Iterab
     votes = Counter[str]()
     for place in anchors:
         # Another cut may have made one long lane of several.
-        rows = lanes.at(place, _MOST_OF).tolist() or lanes.at(place).tolist()
+        rows = lanes.match(place).tolist() or lanes.at(place).tolist()
         votes.update({person[row].as_py() for row in rows})
     return sorted(each for each, count in votes.items() if count == max(votes.values()))
 
 
 class Judge:
-    """Applies decisions to ``samples``, and remembers where each lies. ``people`` has the columns :data:`OF_PEOPLE`."""
+    """Applies decisions to ``samples``, and remembers where each lies. ``people`` has the columns :data:`OF_PEOPLE`.
 
-    def __init__(self, samples: pa.Table, people: pa.Table | None) -> None:
+    ``replaced`` are the dataset's replaced samples. Their sources may show something else now. So drops hold there, but a
+    caption, or having been found fine, holds only for the sample that the reviewer saw.
+    """
+
+    def __init__(self, samples: pa.Table, people: pa.Table | None, replaced: pa.Table | None = None) -> None:
+        old = SAMPLES.empty_table() if replaced is None else replaced
+        self._replaced = set(old["clip_id"].to_pylist())
+        self._changed = set(zip(old["dataset"].to_pylist(), old["source_key"].to_pylist(), strict=True))
         self._samples, self._people, self._places = samples, people, Places(samples)
         self._found: dict[str, dict[int, _Spans]] = {}
 
@@ -125,12 +135,14 @@ class Judge:
                     unseen.pop(row, None)
                 elif decision.action == "keep":
                     left = (
-                        (drop, _minus(at, spans) if decision.of in ("clip", drop.of) else at)
+                        (drop, _minus(at, spans) if self._restores(decision, drop) else at)
                         for drop, at in standing.get(row, ())
                     )
                     standing[row] = [(drop, at) for drop, at in left if at]
-                    if decision.of == "clip":
+                    if decision.of == "clip" and self._was_seen(row, decision):
                         unseen[row] = _minus(unseen.get(row, self._whole(row)), spans)
+                elif not self._was_seen(row, decision):
+                    continue
                 elif decision.text and decision.text.strip():
                     verdicts.captions[row] = decision.text
                 else:
@@ -139,17 +151,36 @@ class Judge:
         verdicts.kept.update(row for row, rest in unseen.items() if not rest and row not in verdicts.drops)
         return verdicts
 
+    def find_people(self, decision: Decision) -> list[str]:
+        """See :func:`people_of`."""
+        assert self._people is not None
+        return people_of(decision, self._lanes, self._people)
+
+    def _restores(self, keep: Decision, drop: Decision) -> bool:
+        """A keep that has only the id of a replaced sample says nothing of the other samples of its source."""
+        old = {place.sample for place in keep.places if place.t0_s is None} & self._replaced
+        return keep.of in ("clip", drop.of) and (not old or old >= {place.sample for place in drop.places})
+
+    def _was_seen(self, row: int, decision: Decision) -> bool:
+        return any(
+            (place.dataset, place.source) not in self._changed or place.sample == self._samples["clip_id"][row].as_py()
+            for place in decision.places
+        )
+
     def _rows(self, decision: Decision) -> dict[int, _Spans]:
         """The samples that ``decision`` is about, and which of their time."""
         if (found := self._found.get(decision.id)) is not None:
             return found
         if decision.of == "person" and self._people is not None and len(self._people):
-            ids = people_of(decision, self._lanes, self._people)
+            ids = self.find_people(decision)
             found = {row: self._whole(row) for each in ids for row in self._of_people.get(each, ())}
         else:  # where nobody has looked for people, all that is known of one are the places
             found = {}
             for place in decision.places:
-                for row in self._places.at(place, _MOST_OF if decision.action == "caption" else 0.0).tolist():
+                rows = self._places.at(place, _MOST_OF if decision.action == "caption" else 0.0)
+                if place.t0_s is None and place.sample in self._replaced:  # any new sample may be the same footage
+                    rows = self._places.of_source(place)
+                for row in rows.tolist():
                     found[row] = (*found.get(row, ()), *self._within(row, place))
         self._found[decision.id] = found
         return found

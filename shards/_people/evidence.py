@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 from faceloom.shards._format.codes import codes
 from faceloom.shards._people.grouping import Links
 from faceloom.shards._people.index import Ints
-from faceloom.shards._people.lanes import Lanes
+from faceloom.shards._people.lanes import REPLACED_IN, Lanes
 
 _LEAST_FRAMES, _LEAST_PX, _MOST_TURN_DEG = 2, 48, 45
 _AT_ONCE_S = 1.0
@@ -50,8 +50,9 @@ def names_of(rows: pa.Table) -> pa.ChunkedArray:
 def seen_at_once(rows: pa.Table) -> Ints:
     """The pairs of lanes, ``[P, 2]``, that a source shows at the same time in different places."""
     placed = np.flatnonzero(pc.is_valid(rows["face"]))
-    rows = rows.select(["dataset", "source_key", "t0_s", "t1_s", "face"]).take(placed)
-    source = codes(pc.binary_join_element_wise(rows["dataset"], rows["source_key"], "\0"))
+    of_file = [name for name in ("dataset", "source_key", REPLACED_IN) if name in rows.column_names]
+    rows = rows.select([*of_file, "t0_s", "t1_s", "face"]).take(placed)
+    source = codes(pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in of_file), "\0"))
     t0_s, t1_s = rows["t0_s"].to_numpy(), rows["t1_s"].to_numpy()
     boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
     centres, halves = boxes.mean(axis=1), (boxes[:, 1] - boxes[:, 0]) / 2

@@ -25,7 +25,8 @@ from faceloom.shards._format.analysis import (
     read_with_fragment,
 )
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract
-from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
+from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA, with_columns
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import TAKEN_DOWN, track_of
 from faceloom.shards.dataset import DatasetRecord
@@ -41,6 +42,8 @@ LANES = pa.schema(
     ]
 )
 """``person_id`` is null unless the user's list names this very face. ``aside`` marks a poster or a mirror image."""
+REPLACED_IN = "replaced_in"
+"""A further column, if any clip was decided again: :meth:`Replaced.find_revisions`."""
 
 _STORED = pa.schema([*LANES, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())])
 """In the catalogue. The last two are the bytes of float16 vectors."""
@@ -69,14 +72,16 @@ def lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) 
     return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
 
 
-def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False) -> Lanes:
+def read_lanes(
+    root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
+) -> Lanes:
     """All lanes with an embedding in ``parts``, or in the complete dataset ``root``. Raises :class:`UserError` for damage.
 
     With ``skip_damaged``, a block that is damaged or not committed has no lanes, unless the catalogue still has them.
     """
     record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
     parts = range(record.manifest.blocks) if parts is None else sorted(parts)
-    analysed = cache(lambda: set(analysed_parts(root)))
+    analysed, replaced = cache(lambda: set(analysed_parts(root))), Replaced(root, record.in_work(root))
 
     def read_directly(some: Sequence[int]) -> list[pa.Table]:
         return map_parts(root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(analysed() & set(some)))
@@ -87,6 +92,7 @@ def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged
     tables, vectors, networks = [_STORED.empty_table().select([*LANES.names, "stranger"])], [], set()
     while some := list(islice(blocks, VOLUME_BLOCKS)):
         stored = pa.concat_tables(some)
+        stored = replaced.without(stored) if skip_replaced else stored
         networks.update(stored["network"].unique().to_pylist())
         if len(networks) > 1:
             raise UserError(
@@ -106,7 +112,12 @@ def read_lanes(root: Path, parts: Collection[int] | None = None, *, skip_damaged
         embeddings[places[start : start + len(each)]] = each
         start += len(each)
     mixed = np.flatnonzero(lanes["stranger"].is_valid())
-    return Lanes(lanes.select(LANES.names), embeddings, mixed, _decode(lanes["stranger"].drop_null()))
+    rows = lanes.select(LANES.names)
+    if replaced:
+        # The file may have been replaced because it showed somebody else than the list says.
+        rows = with_columns(rows, person_id=pc.if_else(replaced.among(rows), None, rows["person_id"]))
+        rows = rows.append_column(REPLACED_IN, [replaced.find_revisions(rows)])
+    return Lanes(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
 
 
 def _extract(root: Path, part: int, version: str) -> pa.Table:

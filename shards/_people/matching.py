@@ -44,7 +44,7 @@ class Matcher:
     """Matches photos to the ``people`` of the dataset ``root``, who were grouped with ``limit``."""
 
     def __init__(self, root: Path, people: pa.Table, limit: float) -> None:
-        lanes = read_lanes(root)
+        lanes = read_lanes(root, skip_replaced=True)
         self._rows, self._limit = lanes.rows, limit
         own = people.take(pc.index_in(lanes.rows["lane_id"], people["lane_id"].combine_chunks()))
         self._ids, first, self._person = np.unique(

@@ -14,9 +14,6 @@ from faceloom.shards._format.places import Places, Rows
 from faceloom.shards._people.ids import new_id
 from faceloom.shards._people.names import tidy_name
 
-_MOST_OF = 0.5
-_ROUNDING = 0.001
-"""Of the times and faces of places."""
 _NO_LANES: Rows = np.zeros(0, np.intp)
 
 
@@ -72,15 +69,8 @@ class Sorting:
         return self._lanes[person]
 
     def lanes_at(self, place: Place) -> Rows:
-        """The lane that has this very place. If there is none, as after another analysis, those that lie mostly within it."""
-        rows = self._places.at(place, _MOST_OF)
-        if len(rows) < 2 or place.t0_s is None or place.t1_s is None:
-            return rows
-        off = np.maximum(np.abs(self._places.t0_s[rows] - place.t0_s), np.abs(self._places.t1_s[rows] - place.t1_s))
-        if place.face is not None:
-            faces = [self._found["face"][row].as_py() or place.face for row in rows.tolist()]
-            off = np.maximum(off, np.abs(np.subtract(faces, place.face)).max(axis=1))
-        return rows[off <= _ROUNDING] if off.min() <= _ROUNDING else rows
+        """See :meth:`Places.match`."""
+        return self._places.match(place)
 
     def person_at(self, anchors: Iterable[Place]) -> int | None:
         """Who has most of the ``anchors``; in a tie, the first of them. None if this dataset has none."""

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from faceloom.curation._batches import PART
 from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.shards._format.people_of_samples import has_people, people_batches
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._selecting.scratch_sql import Scratch
 from faceloom.shards._selecting.traits import Samples
@@ -71,9 +72,9 @@ class PeopleSurvey:
         """The gallery as JSON, after at least one batch; None if the dataset does not know its people."""
         if not self._known:
             return None
-        scratch = self._scratch
-        for lanes in people_batches(self._dataset, _LANES):
-            scratch.append("lanes", lanes)
+        scratch, replaced = self._scratch, read_replaced(self._dataset)
+        for lanes in people_batches(self._dataset, [*_LANES, *["clip_id"] * bool(replaced)]):
+            scratch.append("lanes", replaced.without(lanes).select(_LANES))
         scratch.run(_TOTALS.format(MOST_PEOPLE))
         (counts,) = scratch.select("SELECT count(*) AS people, count(nullif(samples, 0)) AS with_samples FROM totals")
         shown: dict[str, dict[str, Any]] = {}

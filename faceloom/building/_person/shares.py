@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from faceloom.curation.ledger import read_fragments
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 
@@ -34,7 +35,7 @@ def shares_of(dataset: Path, people: pa.Table) -> Shares:
     paths = [ledger_path(dataset, part) for part in range(DatasetRecord.load(dataset).manifest.blocks)]
     shares = Shares(Counter(), Counter(), Counter())
     people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
-    fragments = iter(read_fragments(paths, _COLUMNS))
+    fragments = map(read_replaced(dataset).without, read_fragments(paths, _COLUMNS))
     for first in range(0, len(paths), VOLUME_BLOCKS):
         ledger = pa.concat_tables(islice(fragments, VOLUME_BLOCKS), promote_options="permissive").combine_chunks()
         lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
