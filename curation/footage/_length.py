@@ -27,11 +27,12 @@ def local_length_s(path: str, trusted_below_s: float) -> float | None:
 
 
 def length_s(file: str | BinaryIO, trusted_below_s: float = 0.0) -> float | None:
-    """Seconds from the start of the first frame to the end of the last; None if there is none, or the file is cut short.
+    """Seconds from the start of the first frame to the end of the last; None if there is none.
 
     A header may be wrong, so the last packets count. A file that states no duration, as browsers record them, is read to its
     end. The header of an MP4 file is trusted if it says less than ``trusted_below_s``. Of recordings that were joined byte by
-    byte, only the last clock is seen. Raises ``av.FFmpegError``, and the errors of ``file``.
+    byte, only the last clock is seen. A file that is cut short has its stated length, or None below ``trusted_below_s``.
+    Raises ``av.FFmpegError``, and the errors of ``file``.
     """
     if isinstance(file, str) and Path(file).suffix.lower() in (".mp4", ".mov", ".m4v"):
         try:
@@ -50,10 +51,11 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
         return None
     tick_s, start = float(stream.time_base), stream.start_time or 0
     stated_s = stream.duration * tick_s if stream.duration else (container.duration or 0) / av.time_base
+    cut_short_s = stated_s if stated_s > trusted_below_s else None  # what is left of a long file is decided in pieces
     if "mp4" in container.format.name and len(entries := stream.index_entries):
         last = entries[len(entries) - 1]
         if last.pos + last.size > container.size:
-            return None
+            return cut_short_s
         if max(stated_s, (last.timestamp - start) * tick_s) < trusted_below_s:
             return stated_s
     for before_s in _END_S:
@@ -61,7 +63,7 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
             container.seek(start + round(max(0.0, stated_s - before_s) / tick_s), stream=stream)
         if (end_s := _end_s(container, stream, start)) is not None:
             return end_s
-    return None
+    return cut_short_s
 
 
 def _end_s(container: av.container.InputContainer, stream: av.VideoStream, start: int) -> float | None:

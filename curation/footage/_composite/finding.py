@@ -12,6 +12,7 @@ from faceloom.curation.footage._composite.frames import group_frames, order_fram
 from faceloom.curation.footage._composite.names import add_rate, is_playlist
 from faceloom.curation.footage._composite.playlists import NotVideo, Playlist
 from faceloom.curation.footage._composite.reading import Unusable, read_ahead
+from faceloom.storage.location import location
 
 _OF_CAMERA = re.compile(r"(IMG_E?|_MG_|_?DSC[_FN]?|DJI_|GOPR|PICT|IMGP|SAM_|P|PXL_)[0-9_]*\{n\}[0-9_]*\.(?i:jpe?g)")
 
@@ -57,7 +58,7 @@ def find_playlists(
 
 def _read_playlist(root: Path, has: Callable[[str], bool] | None, key: str) -> Found | Refused | None:
     to_key = partial(posixpath.join, posixpath.dirname(key))
-    playlist = Playlist(root / key, None if has is None else lambda name: has(to_key(name)))
+    playlist = Playlist(location(str(root / key)), None if has is None else lambda name: has(to_key(name)))
     try:
         stream = playlist.choose_stream()
     except NotVideo:
@@ -68,6 +69,8 @@ def _read_playlist(root: Path, has: Callable[[str], bool] | None, key: str) -> F
         return Refused(key, "is not readable by this user; fix its permissions")
     missing = [name for name in stream.names if not playlist.has(name)]
     note = f"{key} lacks {len(missing)} of its files, such as {missing[0]}; the rest is used" if missing else ""
+    if playlist.lacks_audio:
+        note = f"{key} names audio tracks, but none in its folder can be read; download one"
     files, unused = filter(playlist.has, stream.names), sorted(playlist.named.difference(stream.names))
     return Found(key, key, tuple(map(to_key, files)), tuple(map(to_key, unused)), note)
 

@@ -19,6 +19,7 @@ from faceloom.curation.footage._composite.names import NUMBER, is_picture
 from faceloom.curation.footage._composite.reading import Tally, Unusable, read_ahead, read_file
 from faceloom.curation.footage.containers import MAX_PIXELS
 from faceloom.shards._format.storage import file_names
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.transfers import TooLarge
 
 MIN_FRAMES = 16
@@ -80,7 +81,9 @@ def order_frames(pattern: str, names: Iterable[str]) -> dict[int, str]:
 
 def list_frames(pattern: Path) -> dict[int, str]:
     """As :func:`order_frames`, for the files that are there. Raises ``FileNotFoundError`` if there is none."""
-    if frames := order_frames(pattern.name, file_names(pattern.parent)):
+    folder = pattern.parent
+    names = {each.name for each in folder.iterdir()} if split_member(str(pattern)) else file_names(folder)
+    if frames := order_frames(pattern.name, names):
         return frames
     raise FileNotFoundError(pattern)
 
@@ -100,7 +103,7 @@ def join_frames(pattern: Path, fps: float, target: Path, scratch: Path, max_byte
     with (scratch / "frames").open("w+b") as spool:
         for place, data in zip(frames, files, strict=True):
             tally.add(data, f"{place / rate}")
-            if packed := _pack(data):
+            if packed := pack_frame(data):
                 kept.append((place, spool.tell(), spool.write(packed[0]), packed[1]))
             if spool.tell() > max_bytes:
                 raise TooLarge
@@ -127,8 +130,8 @@ def _choose_form(forms: Counter[_Form]) -> _Form:
     return form
 
 
-def _pack(data: bytes) -> tuple[bytes, _Form] | None:
-    """The packet for a picture file; None if it is damaged or too large."""
+def pack_frame(data: bytes) -> tuple[bytes, _Form] | None:
+    """The packet for a picture file, and its form; None if it is damaged or too large."""
     with (
         suppress(*_FAULTS),
         warnings.catch_warnings(action="ignore"),

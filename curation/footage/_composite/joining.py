@@ -1,10 +1,11 @@
-"""Joins the runs of a playlist into one file on one clock, without decoding them.
+"""Joins the runs of a playlist into one file on one clock, without encoding them again.
 
 Each run follows the one before, or the gap that missing segments leave. Audio moves as far as the pictures of its time.
 """
 
 import heapq
 import shutil
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
@@ -25,7 +26,6 @@ from faceloom.curation.footage._sound import tracks_of
 from faceloom.curation.footage._timeline import SECOND
 from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
 
-MAX_RUNS = 2000
 _TICK = Fraction(1, SECOND)
 _START = 10 * SECOND  # NUT has no times below 0, and decoding begins before the first frame is shown
 _OVERFLOW = 1 << 33  # of the clock of a transport stream
@@ -56,8 +56,6 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
     if len(video) == 1 and video[0].kind == "ts" and not audio:
         shutil.copyfile(video[0].file, target)
         return
-    if max(len(video), len(audio)) > MAX_RUNS:
-        raise Unusable(f"has more than {MAX_RUNS} gaps and discontinuities; split it")
     spans = [span for run in video if (span := _measure(run))]
     if not spans:
         raise Unusable("has no segment with video that can be read; download it again")
@@ -95,7 +93,7 @@ def _place(spans: list[_Span]) -> list[tuple[Fraction, Fraction]]:
     gaps = []
     for before, after in pairwise(spans):
         missing = round((after.run.start_s - before.run.stop_s) * SECOND)
-        is_broken = missing > 0 or before.run.is_cut_off
+        is_broken = missing > 0
         pause = after.start - before.stop
         # The clock is more exact than the playlist, where it goes on.
         if is_broken and 0 < pause < missing + max(1, before.run.first.seconds) * 2 * SECOND:
@@ -115,9 +113,8 @@ def _read_whole(
     NUT cannot mark a packet as damaged, so its whole group of pictures is left out.
     """
     start: int | None = None
-    for group, following in pairwise(chain(_read_groups(container, stream), [None])):
-        assert group is not None
-        if not group[0].is_keyframe or any(each.is_corrupt for each in group) or (run.is_cut_off and not following):
+    for group, following in pairwise(chain(_read_groups(container, stream), [[]])):
+        if not group[0].is_keyframe or _has_loss(group, following, run):
             start = None
             continue
         for packet in group:
@@ -125,6 +122,12 @@ def _read_whole(
             start = pts if start is None else start
             if pts >= start:  # an open group begins with pictures that need the group before
                 yield begins, pts, packet
+
+
+def _has_loss(group: list["av.Packet[Any]"], following: list["av.Packet[Any]"], run: Run) -> bool:
+    """Counters may start again in each segment. FFmpeg then blames one of the last two packets of the segment before."""
+    segments = [bisect_right(run.joints, each.pos or 0) for each in (*group, *following[:2])]
+    return any(each.is_corrupt and len(set(segments[at : at + 3])) == 1 for at, each in enumerate(group))
 
 
 def _read_groups(container: av.container.InputContainer, stream: av.VideoStream) -> Iterator[list["av.Packet[Any]"]]:
@@ -160,7 +163,9 @@ def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterat
             name = stream.codec_context.codec.canonical_name
             if copy is None:
                 copy, codec = _add_like(out, stream), name
-                BitStreamFilterContext(_IN_BAND.get(name, "null"), stream, copy)  # converts the header of the copy
+                if name in _IN_BAND:
+                    BitStreamFilterContext(_IN_BAND[name], stream, copy)  # converts the copy's header, but not its tag
+                    copy.codec_context.codec_tag = name.upper()
             if name != codec:
                 raise Unusable(f"changes from {codec} to {name} after {float(span.run.start_s):.1f} s; split it there")
             in_band = BitStreamFilterContext(_IN_BAND.get(name, "null"), stream)
@@ -184,10 +189,18 @@ def _copy_audio(heard: list[tuple[Run, list[_Span]]], out: av.container.OutputCo
                         copy, form = _add_like(out, track), own
                     if own != form:
                         raise Unusable(f"changes its audio format after {float(run.start_s):.1f} s; split it there")
-                    if pts >= free and not packet.is_corrupt:
-                        free = pts + max(_PRIMING // 50, (packet.duration or 0) // 2)
+                    if pts >= free and _decodes(track, packet):
+                        free = pts + (packet.duration or _PRIMING // 4) // 2
                         packet.stream, packet.pts, packet.dts = copy, pts, pts
                         yield packet
+
+
+def _decodes(track: av.AudioStream, packet: "av.Packet[Any]") -> bool:
+    try:
+        track.decode(packet)
+    except av.FFmpegError:
+        return False
+    return True
 
 
 def _move_audio(

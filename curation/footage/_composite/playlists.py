@@ -73,6 +73,8 @@ class Playlist:
         self.has = cache(has or (lambda name: is_file(path.parent / name)))
         self.named: set[str] = set()
         """The files of all variants and renditions, after :meth:`choose_stream`."""
+        self.lacks_audio = False
+        """Whether the chosen variant names audio tracks, of which none can be read."""
         self._real_folder = None if is_remote(path) else os.path.realpath(self.folder)
         self._bytes_left = MAX_TEXT_BYTES
 
@@ -111,6 +113,7 @@ class Playlist:
         best, video = self._choose_whole(sorted(variants, key=lambda each: _rank(each[0]), reverse=True))
         tracks = [each for each in renditions if each[0].get("GROUP-ID") == best.get("AUDIO")]
         tracks.sort(key=lambda each: each[0].get("DEFAULT") != "YES")
+        self.lacks_audio = "AUDIO" in best and not tracks
         audio = tracks[0][1] if tracks else Stream([], [])
         return Stream([self._name, *video.playlists, *audio.playlists], video.video, audio.audio)
 
@@ -169,8 +172,8 @@ class Playlist:
                 seconds = _parse_number(stated["#EXTINF"])
                 segments.append(Segment(None if "#EXT-X-GAP" in stated else media, header, seconds, period))
                 end, stated = media.start + (media.size or 0), {}
-        self._check_segments(segments)
         self.named.update(Stream([name], segments).names)
+        self._check_segments(segments)
         return segments
 
     def _check_segments(self, segments: list[Segment]) -> None:
@@ -186,11 +189,12 @@ class Playlist:
     def _resolve(self, playlist: str, uri: str) -> str:
         """The file that ``uri`` means in ``playlist``. Only some tools decode names and drop queries when saving."""
         bare = re.split("[?#]", uri)[0]
-        forms = dict.fromkeys(form.replace("\\", "/") for form in (unquote(bare), bare, uri))
+        query = uri[len(bare) :].replace("/", "%2F")  # as wget saves it
+        forms = dict.fromkeys(form.replace("\\", "/") for form in (unquote(bare), bare, bare + query))
         names = [posixpath.normpath(posixpath.join(posixpath.dirname(playlist), form)) for form in forms]
         is_absolute = any(_ELSEWHERE.match(form) and not form.startswith("..") for form in forms)
         # A web server would decode the name once more.
-        decoded = (posixpath.normpath(unquote(name)) for name in names)
+        decoded = (posixpath.normpath(unquote(name.partition("?")[0])) for name in names)
         if not is_absolute and len(uri) <= _MAX_LETTERS and not any(map(_ELSEWHERE.match, [*names, *decoded])):
             name = names[0] if len(names) == 1 else next(filter(self.has, names), names[0])
             if "\0" not in name and "::" not in name and not self._links_outside(name):

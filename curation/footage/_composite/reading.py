@@ -11,6 +11,8 @@ from typing import Any, TypeVar
 import google_crc32c
 
 from faceloom.shards._format.storage import read_range
+from faceloom.storage._archives.entries import ArchiveError
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import TooLarge, current
 
@@ -48,6 +50,8 @@ def is_file(path: Path) -> bool:
     """Whether a regular file is there. A failure of remote storage is raised, since it must not pass for a gap."""
     if not is_remote(path):
         return os.path.isfile(path)  # noqa: PTH113 - also takes names that no file can have
+    if split_member(str(path)):
+        return path.is_file()
     remote: Any = path
     try:
         return bool(current().run(f"reading {path}", lambda: remote.fs.info(remote.path))["type"] == "file")
@@ -61,7 +65,7 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
         return b""
     try:
         data = read_range(path, start, most + 1 if size is None else min(size, most + 1))
-    except FileNotFoundError:
+    except (FileNotFoundError, ArchiveError):
         return b""
     except OSError:
         if not is_remote(path) or path.stat().st_size > start:

@@ -10,7 +10,8 @@ from faceloom.curation.footage._composite.frames import exact_rate, join_frames,
 from faceloom.curation.footage._composite.joining import join_playlist
 from faceloom.curation.footage._composite.names import split_rate
 from faceloom.curation.footage._composite.playlists import Playlist
-from faceloom.curation.footage._composite.reading import Unusable, is_file
+from faceloom.curation.footage._composite.reading import Unusable, is_file, read_file
+from faceloom.curation.footage._composite.segments import read_extent
 from faceloom.curation.footage.video import UnreadableVideoError
 from faceloom.errors import UserError
 from faceloom.storage.location import location
@@ -40,6 +41,16 @@ def measure_length_s(path: str) -> float | None:
         return sum(each.seconds for each in dropwhile(lambda each: not playlist.is_there(each), segments))
     except (OSError, Unusable, UserError):
         return None
+
+
+def read_opening(path: str) -> bytes:
+    """The first frame, or the first segment with its header. Raises ``ValueError`` and ``OSError``."""
+    if frames := split_rate(path):
+        pattern = location(frames[0])
+        return read_file(pattern.parent / list_frames(pattern)[0])
+    playlist = Playlist(location(path))
+    first = next(filter(playlist.is_there, playlist.choose_stream().video))
+    return read_extent(playlist.folder, first.header) + read_extent(playlist.folder, first.media)
 
 
 def assemble(path: str, target: Path, max_bytes: int) -> None:

@@ -1,12 +1,16 @@
 """How many pixels a video has in a second. This runs in other processes, so it imports little."""
 
+import io
+import math
 from contextlib import ExitStack
 from typing import Any
 
+from faceloom.curation.footage._composite.names import is_composite, split_rate
 from faceloom.curation.footage._length import FAULTS
 from faceloom.curation.footage._remote_length import _RANGE_BYTES
 from faceloom.curation.footage.containers import _open_stream, _pictures, open_footage
 from faceloom.errors import UserError
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import plain
 
@@ -19,7 +23,18 @@ def pixel_rate(path: str) -> float | None:
     try:
         with ExitStack() as stack:
             where: Any = location(path)
-            if is_remote(where):
+            if is_composite(path):
+                from faceloom.curation.footage._composite.frames import pack_frame
+                from faceloom.curation.footage._composite.sources import read_opening
+
+                opening = read_opening(path)
+                if frames := split_rate(path):
+                    packed = pack_frame(opening)
+                    return math.prod(packed[1][1:]) * frames[1] if packed else None
+                container = _open_stream(io.BytesIO(opening))
+            elif split_member(path):
+                container = _open_stream(stack.enter_context(where.open("rb")))
+            elif is_remote(where):
                 file = stack.enter_context(where.fs.open(where.path, "rb", block_size=_RANGE_BYTES, **plain(where.fs)))
                 container = _open_stream(file)
             else:

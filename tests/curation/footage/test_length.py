@@ -57,7 +57,8 @@ def test_bad_files_have_no_length(tmp_path):
     whole = forty_seconds(tmp_path / "a.mp4", container_options={"movflags": "faststart"}).read_bytes()
     for name, data in {"cut.mp4": whole[:-2000], "empty.mp4": b"", "text.mkv": b"no video" * 99}.items():
         (tmp_path / name).write_bytes(data)
-        assert math.isnan(length_s(tmp_path / name)), name
+        assert math.isnan(length_s(tmp_path / name, 90)), name
+    assert length_s(tmp_path / "cut.mp4") == pytest.approx(40, abs=0.3)  # long enough for pieces
     assert math.isnan(length_s(tmp_path / "absent.mp4"))
 
 
