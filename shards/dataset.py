@@ -135,6 +135,8 @@ class DatasetRecord(SealedRecord):
     """The sha256 of each block's ledger fragment, by block; empty until the run is complete."""
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
     """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
+    grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
+    """For each of ``continues`` whose blocks are all unchanged, their number. A training run that began then reads these."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
