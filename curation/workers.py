@@ -138,7 +138,9 @@ class FaceWork:
                     refuse_long(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
-            fields_of = partial(self._earlier.fields_of, clip.clip_id, config.storage) if self._earlier else None
+            fields_of = (
+                partial(self._earlier.fields_of, self._earlier.id_of(clip), config.storage) if self._earlier else None
+            )
             pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of)
             selection = pipeline.decide(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected
@@ -193,7 +195,7 @@ class FaceWork:
         if self._earlier is None:
             return Store(clip.clip_id, source), None
         with attempts(self._config.storage):
-            tables, reuse = self._earlier.find(clip.clip_id, source)
+            tables, reuse = self._earlier.find(clip, source)
         return Store(clip.clip_id, source, tables), reuse
 
     def _to_store(self) -> list[Tables | None]:

@@ -1,4 +1,7 @@
-"""The file of a clip on this machine: the file itself or, if it lies behind a URL, a copy that is kept while it is needed."""
+"""The file of a clip on this machine: the file itself, or a copy that is kept while it is needed.
+
+Remote files and members of archives are copied. The files of a playlist, or numbered frames, are joined into one copy.
+"""
 
 import hashlib
 import os
@@ -7,7 +10,7 @@ import secrets
 import stat
 from contextlib import closing, suppress
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
@@ -16,10 +19,14 @@ import ray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation.footage._audio_file import UnpairedError, with_audio_file
-from faceloom.curation.footage.video import NotAFileError, Probe, VideoError, probe
+from faceloom.curation.footage._composite.assembled import read_identity
+from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.footage._composite.sources import assemble
+from faceloom.curation.footage.video import NotAFileError, Probe, UnreadableVideoError, VideoError, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime._keepers import offer_copy
 from faceloom.runtime.failures import machine_is_at_fault
+from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._shared_copies import shared_copy
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.storage_errors import scrubbed
@@ -27,6 +34,7 @@ from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, downlo
 
 _SUFFIX = re.compile(r"\.[A-Za-z0-9]{1,8}")
 _BLOCK_BYTES = 1 << 20
+RESTORE = "restore that file, or run the build again"
 
 
 class FetchError(Exception):
@@ -79,7 +87,7 @@ class LocalSource:
         if self._copy is not None:
             return str(self._copy)
         where = location(self.clip.path)
-        if not is_remote(where):
+        if not is_remote(where) and not is_composite(self.clip.path):
             return self.clip.path
         with clock.step("fetch"):
             if self._error is not None:
@@ -119,18 +127,22 @@ class LocalSource:
         self._attempts.close()
 
     def _fetch(self, where: Path) -> Path:
-        suffix = PurePosixPath(where.name).suffix  # demuxers and error messages use it
+        is_joined = is_composite(self.clip.path)
+        write = partial(assemble, self.clip.path) if is_joined else partial(download, where)
+        suffix = "" if is_joined else PurePosixPath(where.name).suffix  # demuxers and error messages use it
         name = _name_in_run(self.clip.path) + (suffix if _SUFFIX.fullmatch(suffix) else "")
         limit_mib = self._attempts.config.source_mib
         try:
             with self._attempts.in_use():
-                return shared_copy(self._attempts.scratch, name, lambda copy: download(where, copy, limit_mib << 20))
+                return shared_copy(self._attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
         except FileNotFoundError:
             raise NotAFileError(f"{where} does not exist; restore the file or remove it from the manifest") from None
         except TooLarge:
             raise TooLargeError(
                 f"{where} is larger than storage.source_mib, {limit_mib}; raise that or remove the file from the manifest"
             ) from None
+        except ArchiveError as error:
+            raise UnreadableVideoError(str(error)) from None
         except OSError as error:
             if machine_is_at_fault(error):
                 raise
@@ -138,8 +150,8 @@ class LocalSource:
 
 
 def remote_source(clip: Clip) -> str | None:
-    """The URL that is fetched for ``clip``, for ``PoolSpec.source``; None for a local file."""
-    return clip.path if _is_url(clip.path) else None
+    """The path that is copied for ``clip``, for ``PoolSpec.source``; None for a local file or archive."""
+    return clip.path if ("://" in clip.path and _is_url(clip.path)) or is_composite(clip.path) else None
 
 
 def read_checksum(clip: Clip, storage: StorageConfig) -> str:
@@ -165,10 +177,12 @@ class _Sources:
         self._probed: tuple[_Version, Probe] | None = None
         self._audio: LocalSource | None = None
         self._paired: tuple[Probe, object, Probe] | None = None
+        self.judged_audio: str | None = None
+        """The checksum that the audio file of the open clip must have, if that is known."""
 
     def open(self, clip: Clip) -> LocalSource:
         """The source of ``clip``. It is valid until the next call."""
-        last = self._last
+        last, self.judged_audio = self._last, None
         if last is not None and last.clip.path == clip.path and last._copy is not None and last._copy.exists():
             last.clip, last._attempts.retries = clip, 0
             if self._audio is not None and self._audio._copy is None:
@@ -190,7 +204,7 @@ class _Sources:
     def with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> Probe:
         """``probed`` with the audio file of ``clip``, which is fetched like its video.
 
-        Raises :class:`UnpairedError` if that is missing or does not fit, and the errors of :meth:`LocalSource.path`.
+        Raises :class:`UnpairedError` if it is missing or unfit, :class:`SourceChangedError`, and :class:`FetchError`.
         """
         if clip.audio_path is None:
             return probed
@@ -200,6 +214,8 @@ class _Sources:
         except VideoError as error:
             raise UnpairedError(last.told(str(error))) from None
         version = _version(path)
+        if version and self.judged_audio is not None and last.read_checksum(clock) != self.judged_audio:
+            raise SourceChangedError(f"{clip.audio_path} is not the audio that was curated; {RESTORE}")
         if self._paired is None or self._paired[0] is not probed or self._paired[1] != version:
             is_beside = clip.path.rpartition(".")[0].casefold() == clip.audio_path.rpartition(".")[0].casefold()
             try:
@@ -223,6 +239,10 @@ class _Sources:
         """As :meth:`LocalSource.refuse_changed`, for the video and its audio file."""
         for source in filter(None, (self._last, self._audio)):
             source.refuse_changed()
+
+    def told(self, text: str) -> str:
+        """As :meth:`LocalSource.told`."""
+        return scrubbed(text) if self._last is None else self._last.told(text)
 
     def close(self) -> None:
         """Remove the copies."""
@@ -268,6 +288,8 @@ def _look_at(path: str) -> tuple[_Version, str]:
 
 @lru_cache(maxsize=1024)
 def _sum_up(version: _Version) -> str:
+    if of_inputs := read_identity(version.path):
+        return of_inputs
     checksum, size = google_crc32c.Checksum(), 0
     with Path(version.path).open("rb") as file:
         while block := file.read(_BLOCK_BYTES):

@@ -8,13 +8,15 @@ from functools import lru_cache
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation._analyse.store import results_in
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._reused import Reuse
 from faceloom.curation.additions import _ids
 from faceloom.curation.ledger import manifest_rows, read_fragments
+from faceloom.curation.manifest.clips import _IDENTITY, Clip, _make_id
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables, analysed_parts
 from faceloom.shards._format.storage import file_names, read_bytes
@@ -47,6 +49,8 @@ class Earlier:
     fingerprints: Mapping[str, str]
     indexes: Mapping[int, str]
     """The sha256 of each block's index, if the dataset is complete."""
+    revised: Mapping[str, str]
+    """The latest id of each clip that was decided again, by its id without a revision."""
     alike: frozenset[str] = frozenset()
     """The groups of fields that the new build makes in the same way."""
 
@@ -55,18 +59,28 @@ class Earlier:
         """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
         fragments = file_names(dataset / LEDGER_FOLDER)
         parts = [part for part in analysed_parts(dataset) if ledger_path(dataset, part).name in fragments]
-        ledger = read_fragments([ledger_path(dataset, part) for part in parts], ["clip_id", "of_clip"])
-        by_part = [_ids(manifest_rows(rows)["clip_id"].to_pylist()) for rows in ledger]
+        record, by_part, revised = DatasetRecord.load(dataset), [], {}
+        columns = ["clip_id", "of_clip", *(_IDENTITY if record.revisions else ())]
+        for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
+            by_part.append(_ids(rows["clip_id"].to_pylist()))
+            for row in (
+                rows.filter(pc.is_valid(rows["revision"])).to_pylist() if "revision" in rows.column_names else ()
+            ):
+                revised[_make_id(**{name: row[name] for name in _IDENTITY if name != "revision"})] = row["clip_id"]
         ids = np.concatenate([np.empty(0, np.uint64), *by_part])
         order = np.argsort(ids)
         numbers = np.repeat(np.array(parts, np.int32), [*map(len, by_part)])
-        record = DatasetRecord.load(dataset)
         indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
-        return cls(str(dataset.absolute()), ids[order], numbers[order], dict(record.fingerprints), indexes)
+        return cls(str(dataset.absolute()), ids[order], numbers[order], dict(record.fingerprints), indexes, revised)
 
     def for_build(self, fingerprints: Mapping[str, str]) -> "Earlier":
         """As a new build with these ``fingerprints`` may use it."""
         return replace(self, alike=frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items()))
+
+    def id_of(self, clip: Clip) -> str:
+        """The id under which ``clip`` was decided last, if it was."""
+        first = replace(clip, revision=None).clip_id
+        return self.revised.get(first, first)
 
     def part_of(self, clip_id: str) -> int | None:
         """The block that has the clip; None if none with an analysis has."""
@@ -74,15 +88,19 @@ class Earlier:
         at = int(np.searchsorted(self.ids, wanted))
         return int(self.parts[at]) if at < len(self.ids) and self.ids[at] == wanted else None
 
-    def find(self, clip_id: str, source: str) -> tuple[Tables, Reuse]:
+    def find(self, clip: Clip, source: str) -> tuple[Tables, Reuse]:
         """The analysis of a clip whose file has the identity ``source``. Without one, the second result may say why."""
-        part = self.part_of(clip_id)
+        part = self.part_of(clip_id := self.id_of(clip))
         try:
             tables = {} if part is None else _block(self, part).of_clip(clip_id)
         except AnalysisError as error:
             return {}, Reuse(damage=str(error))
-        changed = any(was != source for was, _ in results_in(tables, PARTS))
-        return {} if changed else tables, Reuse(changed=changed)
+        if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
+            return {}, Reuse(changed=True)
+        renamed = {
+            name: rows.set_column(0, "clip_id", pa.repeat(clip.clip_id, len(rows))) for name, rows in tables.items()
+        }
+        return renamed, Reuse()
 
     def fields_of(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
         """The fields of a ``sample`` of that clip which the new build can use. What cannot be read is left out."""

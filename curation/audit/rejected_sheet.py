@@ -4,7 +4,7 @@ Each clip is decided in a separate process, because some crash the decoder.
 """
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from functools import partial
 from pathlib import Path
@@ -17,8 +17,11 @@ import pyarrow as pa
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._pipeline.fetch import SourceChangedError
+from faceloom.curation._pipeline.judged import Finder, Judged
 from faceloom.curation.audit.evidence import Evidence, Trace, evidence
 from faceloom.curation.audit.explain import source_text
+from faceloom.curation.audit.page._sources import unreadable
 from faceloom.curation.audit.sheets import (
     BACKGROUND,
     FAINT,
@@ -39,7 +42,7 @@ from faceloom.curation.audit.sheets import (
     write_text,
 )
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.statistics import STATISTICS
@@ -49,9 +52,10 @@ from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import refuse_put_back
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 
 _CHART_HEIGHT = 120
 _DEADLINE_S = 600.0
@@ -86,8 +90,9 @@ def write_rejected(dataset: AnyPath, out: AnyPath, rows: pa.Table, by_source: bo
     config = recorded_config(DatasetRecord.load(dataset).config)
     task_file = landmarker_file("faceloom inspect")
     clips = rows.to_pylist()
-    missing = [_missing(row["path"]) for row in clips]
-    asked = [row for row, why in zip(clips, missing, strict=True) if not why]
+    sources = Finder(dataset, config).find(clips, _find_parts(dataset, clips))
+    missing = [unreadable(source.clip.path, source.clip.path) for source in sources]
+    asked = [(row, source) for row, source, why in zip(clips, sources, missing, strict=True) if not why]
     seen = apart(_look, asked, cores(), _DEADLINE_S, partial(_start, task_file, config))
     try:
         for row, why in zip(clips, missing, strict=True):
@@ -106,10 +111,12 @@ def _is_known(row: Mapping[str, Any], config: CurationConfig | None) -> bool:
     return any(rule.name == row["rule"] for rule in rules_under(config))
 
 
-def _missing(path: str) -> str:
-    if is_remote(location(path)):
-        return f"{path} is remote, and only local sources can be shown"
-    return "" if Path(path).is_file() else f"{path} no longer exists, so there is nothing to show"
+def _find_parts(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> list[int | None]:
+    """The block of each row that has no checksum. Its analysis may have one."""
+    ids, parts = {row["clip_id"] for row in rows if not row.get("file_checksum")}, dict[str, int]()
+    for part, fragment in fragments(dataset, ["clip_id"]) if ids else ():
+        parts |= dict.fromkeys(ids.intersection(fragment["clip_id"].to_pylist()), part)
+    return [parts.get(row["clip_id"]) for row in rows]
 
 
 def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:
@@ -151,25 +158,33 @@ def _start(task_file: Path, config: CurationConfig) -> None:
     _tools = FaceTools.load(task_file, config), config
 
 
-def _look(row: Mapping[str, Any]) -> Seen:
+def _look(asked: tuple[Mapping[str, Any], Judged]) -> Seen:
+    row, source = asked
+    try:
+        with source.open() as probed:
+            return _decide_again(row, probed)
+    except SourceChangedError as error:
+        return Seen(str(error))
+    except Exception as error:  # a decoder or a model may raise anything
+        return Seen(f"{source.clip.path} can no longer be read: {type(error).__name__}: {error}")
+
+
+def _decide_again(row: Mapping[str, Any], probed: Probe) -> Seen:
     assert _tools is not None
     tools, config = _tools
-    try:
-        clip = Clip(**{name: row[name] for name in _CLIP if name in row})
-        pipeline = ClipPipeline(clip, tools, config, StepClock())
-        selection = pipeline.decide(probe(clip.path))
-        lane = selection.lane
-        assert lane is not None
-        reader = pipeline.reader_of(lane.part.probed)
-        trace = Trace(reader, lane.sampling, lane.census, lane.followed, selection.window)
-        found = evidence(row["rule"], row["threshold"], trace, config, tools.hands) if _is_known(row, config) else None
-        if found is None:
-            return Seen("this time, it was decided before this rule: the source or the version has changed")
-        # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
-        zero_s = lane.part.probed.pts_s[0] if row.get("stretches") else lane.sampling.times_s[0]
-        return _seen(row["rule"], found, trace, reader, float(zero_s))
-    except Exception as error:  # a decoder or a model may raise anything
-        return Seen(f"{row['path']} can no longer be read: {type(error).__name__}: {error}")
+    clip = Clip(**{name: row[name] for name in _CLIP if name in row})
+    pipeline = ClipPipeline(clip, tools, config, StepClock())
+    selection = pipeline.decide(probed)
+    lane = selection.lane
+    assert lane is not None
+    reader = pipeline.reader_of(lane.part.probed)
+    trace = Trace(reader, lane.sampling, lane.census, lane.followed, selection.window)
+    found = evidence(row["rule"], row["threshold"], trace, config, tools.hands) if _is_known(row, config) else None
+    if found is None:
+        return Seen("this time, it was decided before this rule: the source or the version has changed")
+    # A lane begins anywhere in its clip, so its times are those of the source, as in its stretches.
+    zero_s = lane.part.probed.pts_s[0] if row.get("stretches") else lane.sampling.times_s[0]
+    return _seen(row["rule"], found, trace, reader, float(zero_s))
 
 
 def _seen(rule: str, found: Evidence, trace: Trace, reader: FrameReader, zero_s: float) -> Seen:

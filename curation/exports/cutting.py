@@ -17,7 +17,8 @@ from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, _Sources
+from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
@@ -39,6 +40,7 @@ from faceloom.curation.exports._words import Transcript, prompt, with_references
 from faceloom.curation.exports.drivers import Driver, same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
+from faceloom.curation.footage._combing.repair import Combing
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
@@ -81,6 +83,7 @@ class KeptClip:
     """Whether it is also left out if it is longer than its sample, and has another voice there."""
     _candidates: Candidates | None = None
     """For its reference image and voice; None if the export does not say where those are from."""
+    _judged: Judged | None = None
 
 
 @dataclass(frozen=True)
@@ -168,52 +171,71 @@ class ClipCutter:
                 (self._out / name).unlink(missing_ok=True)
 
     def _cut(self, kept: KeptClip, names: list[str]) -> Cut:
-        clock, target = StepClock(), self._target
-        source = self._sources.open(kept.clip)
+        clock = StepClock()
         try:
-            take = self._take(kept, source, clock)
-            if other_voice := take.meta.get("other_voice"):
-                if kept.one_voice:
-                    raise UnfitError(other_voice)
-                kept = replace(kept, said=None)
-            for name in names:
-                make_folder((self._out / name).parent)
-            with clock.step("sound"):
-                track = None if target.track is None else self._sound(take, 0, *target.track)
-                if "sound" in target.parts:
-                    self._write_sound(take)
-                voice = self._voice(take)
-            with clock.step("driver"):
-                if target.paired:
-                    self._write_driver(take)
-            with clock.step("cut"):
-                written = self._copy_or_write_videos(take, track)
-                self._discard_if_it_stutters(take)
-                origins: dict[Kind, Origin] = {}
-                if "reference" in target.parts and (origin := self._write_reference(take)):
-                    origins["reference"] = origin
-                if voice is not None:
-                    sound, rate, origins["voice"] = voice
-                    _write_wav(self._path("voice", kept), sound, rate)
-                start_s = take.sound_start_s
-                said = kept.said and kept.said.between(start_s, start_s + take.frames / target.fps)
-                text = prompt(target.speech, kept.caption, said)
-                if target.names_references:
-                    text = with_references(text, voice=voice is not None)
-                kept = replace(kept, caption=text, said=said)
-                if target.loader.beside:
-                    self._write_caption(replace(take, kept=kept), origins)
+            try:
+                cut = self._write_files(kept, names, clock)
+            finally:
+                self._refuse_changed(names)
             with clock.step("upload"):
                 for name in names if is_remote(self._export) else ():
                     if (self._out / name).exists():
                         upload(self._out / name, self._export / name)
-            return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
+            return cut
         except UnfitError as error:
             return Cut(kept, unfit=str(error))
         except Exception as error:
             of_item = isinstance(error, VideoError | DamageError | SourceChangedError | FetchError)
-            message = source.told(message_of(error))
+            message = self._sources.told(message_of(error))
             return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item))
+
+    def _write_files(self, kept: KeptClip, names: list[str], clock: StepClock) -> Cut:
+        target = self._target
+        take = self._take(kept, clock)
+        if other_voice := take.meta.get("other_voice"):
+            if kept.one_voice:
+                raise UnfitError(other_voice)
+            kept = replace(kept, said=None)
+        for name in names:
+            make_folder((self._out / name).parent)
+        with clock.step("sound"):
+            track = None if target.track is None else self._sound(take, 0, *target.track)
+            if "sound" in target.parts:
+                self._write_sound(take)
+            voice = self._voice(take)
+        with clock.step("driver"):
+            if target.paired:
+                self._write_driver(take, clock)
+        with clock.step("cut"):
+            written = self._copy_or_write_videos(take, track)
+            self._discard_if_it_stutters(take)
+            origins: dict[Kind, Origin] = {}
+            if "reference" in target.parts and (origin := self._write_reference(take)):
+                origins["reference"] = origin
+            if voice is not None:
+                sound, rate, origins["voice"] = voice
+                _write_wav(self._path("voice", kept), sound, rate)
+            start_s = take.sound_start_s
+            said = kept.said and kept.said.between(start_s, start_s + take.frames / target.fps)
+            text = prompt(target.speech, kept.caption, said)
+            if target.names_references:
+                text = with_references(text, voice=voice is not None)
+            kept = replace(kept, caption=text, said=said)
+            if target.loader.beside:
+                self._write_caption(replace(take, kept=kept), origins)
+        return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
+
+    def _refuse_changed(self, names: list[str]) -> None:
+        """If a source has changed meanwhile, delete the files with these ``names``, and raise :class:`VideoError`."""
+        try:
+            self._sources.refuse_changed()
+            self._drivers.refuse_changed()
+        except VideoError:
+            self._sources.close()  # or the next clip would be blamed, too
+            self._drivers.close()
+            for name in names:
+                (self._out / name).unlink(missing_ok=True)
+            raise
 
     def _close(self) -> None:
         self._sources.close()
@@ -234,16 +256,15 @@ class ClipCutter:
     def _field(self, kept: KeptClip, name: str) -> Any:
         return decode_field(name, self._bytes(kept, name))
 
-    def _take(self, kept: KeptClip, source: LocalSource, clock: StepClock) -> _Take:
+    def _take(self, kept: KeptClip, clock: StepClock) -> _Take:
         """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
         target = self._target
         with clock.step("read"):
             sample = self._field(kept, "meta.json")
             meta = long_enough(sample, target.fps, self._lengths[-1])
             crop = window_of(meta) if self._shapes is None else None
-        path = source.path(clock)
+        probed = (kept._judged or Judged(kept.clip)).probe(self._sources, clock)
         with clock.step("probe"):
-            probed = self._sources.probe(path)
             if Hearing.of_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
                 probed = with_audio(self._sources, kept.clip, probed, meta["audio_file_bytes"], clock)
             sample, meta = on_timeline(sample, probed), on_timeline(meta, probed)
@@ -290,6 +311,7 @@ class ClipCutter:
             "video": [take.crop, self._compression.model_dump(mode="json"), track],
             "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
+            **({"combing": probed._combing} if probed._combing else {}),
         }
         paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track))
@@ -331,7 +353,7 @@ class ClipCutter:
                 for each in points:
                     video.add(draw(each, crop.size))
 
-    def _write_driver(self, take: _Take) -> None:
+    def _write_driver(self, take: _Take, clock: StepClock) -> None:
         """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
         kept, probed, shown = take.kept, take.probed, take.shown
         driver = kept.driver
@@ -341,9 +363,10 @@ class ClipCutter:
         end_s = begin_s + (take.frames - 1) / self._target.fps
         if end_s > driver.seconds:
             raise UnfitError("goes on after the end of its pair")
-        other = self._drivers.probe(driver.path)
-        if Path(driver.path).stat().st_size != driver.size:
-            raise SourceChangedError(f"{driver.path} has changed since it was compared; run `faceloom pairs` again")
+        with clock.step("probe"):
+            checksum = self._drivers.open(replace(kept.clip, path=driver.path)).read_checksum(clock)
+            driver._refuse_others(checksum, kept.clip.path, self._sources.identity(probed).partition("+")[0])
+            other = self._drivers.probe(driver.path)
         window = window_around(driver, begin_s, end_s, (other.width, other.height), take.crop.size)
         if window is None:
             raise UnfitError("the other video of its pair shows no face then")
@@ -415,7 +438,8 @@ class ClipCutter:
         at = _reference_at(other, take.probed)
         if crop is take.crop:
             at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
-        return render_window(next(FrameReader(take.probed).frames([at])), crop), _of_same_shot(take, other, at)
+        probed = replace(take.probed, _combing=Combing.of_meta(other, take.probed.pts_s))
+        return render_window(next(FrameReader(probed).frames([at])), crop), _of_same_shot(take, other, at)
 
     def _write_caption(self, take: _Take, origins: Mapping[Kind, Origin]) -> None:
         """Write the file beside the video. If the target asks for it, it also says what the video shows of which source."""

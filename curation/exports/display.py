@@ -14,6 +14,7 @@ from faceloom.curation._audio.roles import LISTENS, OVERLAPS
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
+from faceloom.curation.exports._refused import is_refused
 from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
@@ -68,7 +69,9 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if reasons.keys() & {LISTENS, OVERLAPS}:
         yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
     yield from failure_lines(failed, "source_key")
-    if failed:
+    if failed and all(is_refused(row["stage"], row["error"]) for row in failed):
+        yield "once the files are back, run the same command again"
+    elif failed:
         folder = fragment_path(plan.out, 0).parent
         yield f"to try these clips again, delete their fragments in {folder} and run the same command again"
     yield from plan._followed.notes(plan.target)

@@ -8,7 +8,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation._framing.crop import CropWindow
-from faceloom.curation.exports.pairs import BOX_FPS, SIDES, read_pairs
+from faceloom.curation._pipeline.fetch import SourceChangedError
+from faceloom.curation.exports.pairs import BOX_FPS, SIDES, _split_state, read_pairs
 from faceloom.curation.footage.video import Probe
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -31,6 +32,15 @@ class Driver:
     size: int
     seconds: float
     boxes: NDArray[np.float32]
+    _compared: tuple[str, str] | None = None
+    """The checksums of this file and of its partner when they were compared. Older ledgers have only the sizes."""
+
+    def _refuse_others(self, checksum: str, partner: str, partners_checksum: str) -> None:
+        """Raise :class:`SourceChangedError` unless the files that have these checksums now were compared."""
+        files = (self.path, checksum), (partner, partners_checksum)
+        for (path, now), then in zip(files, self._compared or [str(self.size)], strict=False):
+            if then not in (now, now.partition(":")[0]):
+                raise SourceChangedError(f"{path} has changed since it was compared; run `faceloom pairs` again")
 
 
 class Drivers:
@@ -42,14 +52,16 @@ class Drivers:
         if not kept:
             raise UserError(f"{ledger} has no kept pair; compare other videos with `faceloom pairs`")
         self.fingerprint = fingerprint(
-            pairs=[[row[f"{side}{what}"] for side in SIDES for what in ("", "_state")] for row in kept]
+            pairs=[[each for side in SIDES for each in (row[side], _split_state(row, side)[0])] for row in kept]
         )
         self._drivers: dict[str, list[Driver]] = {}
         for row in kept:
             for one, other in (SIDES, SIDES[::-1]):
                 boxes = np.reshape(np.array(row[f"{other}_boxes"], np.float32), (-1, 4))
                 size = int(row[f"{other}_state"].split()[0])
-                driver = Driver(row[other], size, row["seconds"], boxes)
+                driver = Driver(
+                    row[other], size, row["seconds"], boxes, (_split_state(row, other)[1], _split_state(row, one)[1])
+                )
                 self._drivers.setdefault(os.path.realpath(row[one]), []).append(driver)
 
     def of(self, path: str, number: int, barred: Callable[[str], bool] = lambda _: False) -> Driver | None:

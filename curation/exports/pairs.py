@@ -41,10 +41,16 @@ SCHEMA = pa.schema(
         ],
         # Where the faces are, [T, 4] in px (x0, y0, x1, y1), NaN where there is none.
         *[pa.field(f"{side}_boxes", pa.list_(pa.float32())) for side in SIDES],
-        # Size and time of the files, by which a resumed run sees that they have changed.
+        # Size and time of the files, by which a resumed run sees that they have changed. See _split_state.
         *[pa.field(f"{side}_state", pa.string()) for side in SIDES],
     ]
 )
+
+
+def _split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
+    """Size, time and seconds of a measured file; and its checksum or, in older ledgers, its size."""
+    words = row[f"{side}_state"].split()
+    return " ".join(words[:3]), words[3] if len(words) > 3 else words[0]
 
 
 def read_pairs(path: AnyPath) -> list[dict[str, Any]]:

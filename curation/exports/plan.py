@@ -12,6 +12,7 @@ from pydantic import Field
 
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._other_voices import shared_audio
+from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import forget_taken_down, select
@@ -24,6 +25,7 @@ from faceloom.curation.exports._references.choosing import Chooser
 from faceloom.curation.exports._references.losing import LOST, parts_to_cut_again
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices, with_voices
 from faceloom.curation.exports._reframing import Shapes
+from faceloom.curation.exports._refused import find_refused
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._spoken import own_words
 from faceloom.curation.exports._storage import find_bytes
@@ -39,7 +41,6 @@ from faceloom.curation.exports.outcomes import (
 )
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
-from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.runtime._runner import unwritable
 from faceloom.runtime._tasks import map_tasks
@@ -62,7 +63,7 @@ from faceloom.storage.location import AnyPath, is_remote, location
 
 RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
-_COLUMNS = [*COLUMNS, "path", "audio_path", "outcome", "labels"]
+_COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels"])]
 
 
 class ExportRecord(SealedRecord):
@@ -140,6 +141,8 @@ class ExportPlan:
     """The samples that the dataset leaves out, each with the reason."""
     _followed: Followed = field(default_factory=Followed)
     """What planning has changed in an existing export."""
+    _refused: Mapping[int, set[str]] = field(default_factory=dict)
+    """By part, the clips that are tried again although their part is done."""
 
     @property
     def target(self) -> Target:
@@ -156,12 +159,20 @@ class ExportPlan:
         return self._plan_blocks(on_cluster=False)
 
     def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
-        dataset, parts = self.dataset.absolute(), [part for part in range(self.parts) if part not in self.done]
+        dataset = self.dataset.absolute()
+        parts = [part for part in range(self.parts) if part not in self.done or part in self._refused]
         config = recorded_config(DatasetRecord.load(dataset).config)
         chooser = Chooser(dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
         dropped = frozenset(clip for clip, reason in self._left_out.items() if is_drop(reason))
         planner = _Planner(
-            dataset, self.record, config, kept_out(dataset), SampleCaptions(dataset), self.drivers, dropped
+            dataset,
+            self.record,
+            config,
+            kept_out(dataset),
+            SampleCaptions(dataset),
+            self.drivers,
+            dropped,
+            judged.Finder(dataset, config),
         )
         asked = (
             (
@@ -175,6 +186,7 @@ class ExportPlan:
         committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, STATE)
         for part, found in zip(parts, planned, strict=True):
             staying = settled(read(part), self._left_out) if part in committed else set()
+            staying -= self._refused.get(part, set())
             candidates = {} if chooser is None else chooser.candidates(part)
             clips = [
                 replace(
@@ -197,12 +209,15 @@ class _Planner:
     captions: SampleCaptions
     drivers: Drivers | None
     dropped: frozenset[str]
+    finder: judged.Finder
 
     def plan(self, asked: tuple[int, Collection[str] | None, Collection[str] | None]) -> list[KeptClip]:
         """``asked`` has the part, the only clips to take, and the samples that lend no image: by default the dropped."""
         (part, only, hidden), dataset, record = asked, self.dataset, self.record
         hidden = self.dropped if hidden is None else hidden
-        clips = _read_clips(dataset, part, record.caption, self.drivers, only, hidden, self.taken_down, self.captions)
+        clips = _read_clips(
+            dataset, part, record.caption, self.drivers, only, hidden, self.taken_down, self.captions, self.finder
+        )
         if not record.target.hears:
             return clips
         alone = not record.other_voices
@@ -257,7 +272,7 @@ def prepare(
     record = record.model_copy(update={"references": references, "voice_references": voice_references})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
-    return _planned(dataset, base, out, record, drivers)
+    return _planned(dataset, base, out, record, drivers, retry=True)
 
 
 def _resumed(dataset: Path, out: Path) -> ExportPlan:
@@ -268,7 +283,7 @@ def _resumed(dataset: Path, out: Path) -> ExportPlan:
 
 
 def _planned(
-    dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, drivers: Drivers | None
+    dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, drivers: Drivers | None, *, retry: bool = False
 ) -> ExportPlan:
     config, target, lengths = recorded_config(base.config), record.target, record.lengths
     selection, where, crops = record.selection, record.where, record.crops
@@ -290,7 +305,8 @@ def _planned(
     elif where is not None:
         chosen = _chosen(dataset, base, where, out, done)
     changes = find_changes(dataset, out, done, chosen)
-    if changes:
+    refused = find_refused(out, done, changes) if retry else {}
+    if changes or refused:
         record = record.model_copy(update={"complete": False})
     if target.parts & {"reference", "voice"} and (
         again := parts_to_cut_again(dataset, out, base.manifest.blocks, chosen)
@@ -318,7 +334,7 @@ def _planned(
     total, notes = sum(samples.values()), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
-    return replace(plan, _left_out=changes.reasons, _followed=followed)
+    return replace(plan, _left_out=changes.reasons, _followed=followed, _refused=refused)
 
 
 def _follow_review(dataset: Path, out: Path, record: ExportRecord, moved_here: bool = False) -> Followed:
@@ -514,7 +530,17 @@ def kept_clips(
     No other clip has its ``reference.jpg`` from one that is ``hidden``.
     """
     dataset = location(dataset)
-    return _read_clips(dataset, part, caption, drivers, only, hidden, kept_out(dataset), SampleCaptions(dataset))
+    return _read_clips(
+        dataset,
+        part,
+        caption,
+        drivers,
+        only,
+        hidden,
+        kept_out(dataset),
+        SampleCaptions(dataset),
+        judged.Finder(dataset),
+    )
 
 
 def _read_clips(
@@ -526,6 +552,7 @@ def _read_clips(
     hidden: Collection[str],
     taken_down: KeptOut,
     known: SampleCaptions,
+    finder: judged.Finder,
 ) -> list[KeptClip]:
     (ledger,) = read_fragments([ledger_path(dataset, part)], _COLUMNS)
     barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
@@ -538,16 +565,18 @@ def _read_clips(
     try:
         index = read_index(index_path(dataset, part))
         kept = []
-        for row in rows:
+        for row, source in zip(rows, finder.find(rows, [part] * len(rows)), strict=True):
             entries = {name: index.entry(row["clip_id"], name) for name in _FIELDS}
             near = references.get(row["clip_id"], row["clip_id"])
             entries["reference.jpg"] = index.entry(near, "reference.jpg")
             entries[_REFERENCE_META] = index.entry(near, "meta.json")
-            clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row.get("audio_path"))
-            said = captions[row["clip_id"]]
-            driver = drivers.of(clip.path, turns[clip.dataset, clip.source_key], barred) if drivers else None
+            clip, said = source.clip, captions[row["clip_id"]]
+            turn = turns[clip.dataset, clip.source_key]
             turns[clip.dataset, clip.source_key] += 1
-            kept.append(KeptClip(part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"])))
+            # The pairs may have been compared before the footage moved.
+            driver = (drivers.of(clip.path, turn, barred) or drivers.of(row["path"], turn, barred)) if drivers else None
+            own = KeptClip(part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"]), _judged=source)
+            kept.append(own)
         return kept
     except (DamageError, KeyError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None

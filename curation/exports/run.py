@@ -89,7 +89,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
                     remove_uncommitted(plan.out, plan.target, plan.parts)
                 with changing(plan.out, plan.target):
                     self._engine(resources).run()
-                self._plan = replace(self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples)
+                self._plan = replace(
+                    self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, _refused={}
+                )
         finally:
             remove_unfinished(plan.out, plan.target)
         self._watch.check()
@@ -108,13 +110,13 @@ class ExportRunner(Runner[KeptClip, Cut]):
         committed = committed_parts(plan.out, plan.parts)
         changes.apply(plan.out, plan.target, committed)
         staying = sum(len(settled(rows, changes.reasons)) for _, rows in _read_fragments(plan.out, committed, STATE))
-        samples_done = min(staying, plan.samples)
+        samples_done = min(staying - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons
         )
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done)
-        return len(self._plan.done) < plan.parts
+        return len(self._plan.done) < plan.parts or bool(plan._refused)
 
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""

@@ -9,6 +9,7 @@ from typing import Any
 import cv2
 import numpy as np
 
+from faceloom.curation._pipeline.fetch import _look_at
 from faceloom.curation.exports.pairs import BOX_FPS, SIDES
 from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
@@ -41,6 +42,8 @@ def measure(candidate: Candidate, max_seconds: float) -> Row:
             _view(str(path), found[f"{side}_state"], max_seconds) for side, path in zip(SIDES, candidate, strict=True)
         ]
         found |= compare(*views)
+        for side, path in zip(SIDES, candidate, strict=True):
+            found[f"{side}_state"] += f" {_look_at(str(path))[1]}"
         return found | {f"{side}_boxes": _boxes(seen) for side, seen in zip(SIDES, views, strict=True)}
     except (VideoError, UserError) as error:
         # The text after the last semicolon is a remedy for other commands.

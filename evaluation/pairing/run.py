@@ -9,7 +9,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from faceloom.curation.exports.pairs import SCHEMA, SIDES, read_pairs
+from faceloom.curation.exports.pairs import SCHEMA, SIDES, _split_state, read_pairs
 from faceloom.errors import UserError
 from faceloom.evaluation.pairing.candidates import Candidate
 from faceloom.evaluation.pairing.config import PairsConfig
@@ -85,7 +85,9 @@ def _measured_before(out: Path, candidates: Sequence[Candidate], max_seconds: fl
     known = {(row["video"], row["driving"]): row for row in read_pairs(out) if row["outcome"] != "failed"}
     rows = {each: known.get((str(each.video), str(each.driving))) for each in candidates}
     return {
-        each: row for each, row in rows.items() if row is not None and state(each, max_seconds).items() <= row.items()
+        each: row
+        for each, row in rows.items()
+        if row is not None and [*state(each, max_seconds).values()] == [_split_state(row, side)[0] for side in SIDES]
     }
 
 

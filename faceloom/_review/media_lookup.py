@@ -1,7 +1,7 @@
 """Finds the files behind an item of the review page, and refuses what must not be shown. It runs in a worker."""
 
 import math
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -11,10 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._review.media_jobs import Job, Version, version_of
+from faceloom.curation._analyse.combs import decombed
 from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline import judged
+from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._time import table as time_table
-from faceloom.curation.audit.page._sources import WITHHELD, unreadable
+from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unreadable
 from faceloom.curation.audit.page._timelines import lost_samples
 from faceloom.curation.exports._files import audio_of, video_of
 from faceloom.curation.exports.plan import RECORD
@@ -31,7 +33,8 @@ from faceloom.shards.index import LayerIndex, read_field, read_index
 from faceloom.shards.schema import FRAMES
 from faceloom.storage.transfers import StorageConfig
 
-_COLUMNS = [*dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *OF_LEDGER, "path", "audio_path"])]
+_COLUMNS = [*dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *OF_LEDGER, *judged.COLUMNS, "combed_share"])]
+_COPIES = 2
 _SAME_PLACE = 0.002  # of the frame; boxes are rounded
 
 
@@ -39,9 +42,12 @@ class Lookup:
     """The item of a ``job``, with its ``row`` of the ledger. ``versions`` has the files that were looked at so far.
 
     Only the ledger leads to files. Raises :class:`UserError` if it does not have the item, or if that was taken down.
+    Close it before a result is used.
     """
 
     def __init__(self, job: Job) -> None:
+        self._reading = ExitStack()
+        self._opened: tuple[Clip, _Sources] | None = None
         self.job, self.versions = job, dict[Path, Version]()
         root, item = job.dataset, job.item
         self._version = self._note(ledger_path(root, item.part))
@@ -126,26 +132,39 @@ class Lookup:
         return self.source()
 
     def source(self) -> Probe:
-        """The item's source. Raises :class:`UserError` if it is gone or remote, and :class:`VideoError` if it is damaged."""
-        path = self.row["path"]
-        self._note(Path(path))
-        if why := unreadable(path, f"its source {path}"):
+        """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged."""
+        root, opener = self.job.dataset, _opener(self.job.folder.parent)
+        (source,) = _finder(root, version_of(root / "sources.parquet")).find([self.row], [self.job.item.part])
+        self._note(Path(find_on_disk(source.clip.path)))
+        if why := unreadable(source.clip.path, f"its source {source.clip.path}"):
             raise UserError(why)
-        return _opened(path).probe(path)
+        try:
+            probed, sources = self._reading.enter_context(opener.open(source))
+        except FetchError as error:
+            raise UserError(str(error)) from None
+        except SourceChangedError:
+            opener.close()  # a copy would hide that the file is restored
+            raise
+        self._opened = source.clip, sources
+        return probed
 
     def with_audio_file(self, probed: Probe) -> Probe:
-        """The source ``probed`` with its audio file; as it is if it has none that is here and fits."""
-        row = self.row
-        if not (audio := row.get("audio_path")):
-            return probed
-        self._note(Path(audio))
-        if unreadable(audio):
-            return probed
-        clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=audio)
-        try:
-            return _opened(clip.path).with_audio(clip, probed, StepClock())
-        except UnpairedError:
-            return probed
+        """The source ``probed`` with its audio file; as it is if it has none that is here, fits and was judged."""
+        assert self._opened is not None
+        clip, sources = self._opened
+        if clip.audio_path:
+            self._note(Path(find_on_disk(clip.audio_path)))
+            with suppress(UnpairedError, SourceChangedError, FetchError):
+                return probed if unreadable(clip.audio_path) else sources.with_audio(clip, probed, StepClock())
+        return probed
+
+    def decomb(self, probed: Probe, frames: np.ndarray) -> Probe:
+        """The source ``probed`` without combs in these ascending ``frames``, if curation has found any."""
+        return decombed(probed, frames) if self.row.get("combed_share") else probed
+
+    def close(self) -> None:
+        """Raise :class:`SourceChangedError` if the source has changed while it was read."""
+        self._reading.close()
 
     def _inside(self, export: Path, file: Path) -> Path:
         self._note(file)
@@ -207,7 +226,12 @@ def _losing(rows: pa.Table) -> set[tuple[str, str]]:
     return set(zip(lost["dataset"].to_pylist(), lost["source_key"].to_pylist(), strict=True))
 
 
-@lru_cache(maxsize=32)
-def _opened(_path: str) -> _Sources:
-    """Remembers the probe of one local source, which takes reading the whole file."""
-    return _Sources(StorageConfig())
+@lru_cache(maxsize=1)
+def _finder(root: Path, _: Version) -> judged.Finder:
+    return judged.Finder(root)
+
+
+@lru_cache(maxsize=1)
+def _opener(cache: Path) -> judged.Opener:
+    """Its copies lie in the server's ``cache``, because a worker is killed at the end."""
+    return judged.Opener(StorageConfig(scratch=str(cache)), _COPIES)

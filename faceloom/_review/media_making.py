@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -37,12 +38,12 @@ def make(job: Job) -> Made | str:
     """The file that ``job`` asks for, or why there is none."""
     cv2.setNumThreads(1)  # the workers already run in parallel
     try:
-        lookup = Lookup(job)
-        if job.kind == "video":
-            path = _sample_video(lookup) if lookup.is_sample else _stretch_video(lookup)
-        else:
-            path = job.folder / "picture.jpg"
-            path.write_bytes(_still(lookup) if job.kind == "still" else _portrait(lookup))
+        with closing(Lookup(job)) as lookup:
+            if job.kind == "video":
+                path = _sample_video(lookup) if lookup.is_sample else _stretch_video(lookup)
+            else:
+                path = job.folder / "picture.jpg"
+                path.write_bytes(_still(lookup) if job.kind == "still" else _portrait(lookup))
         for other in set(job.folder.iterdir()) - {path}:
             other.unlink()
     except (UserError, DamageError) as error:
@@ -140,7 +141,7 @@ def _frames_of(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.ndarr
     """The numbers of the frames in the middle :data:`LONGEST_S` of a time, at least one, and that of its middle."""
     end_s = probed.duration_s + 1 / (probed.fps or 1.0)
     if not 0 <= t0_s < end_s:
-        raise UserError(f"its source {probed.path} ends at {end_s:.1f} s, before this time")
+        raise UserError(f"its source ends at {end_s:.1f} s, before this time")
     t1_s = end_s if t1_s is None else min(max(t0_s, t1_s), end_s)
     middle_s, half_s = (t0_s + t1_s) / 2, min(t1_s - t0_s, LONGEST_S) / 2
     middle = int(np.searchsorted(probed.pts_s - probed.pts_s[0], middle_s + 1e-6, "right")) - 1
@@ -158,7 +159,7 @@ def _scaled(probed: Probe, frame: int, longest_px: float) -> Probe:
 
 def _boxed(lookup: Lookup, probed: Probe, shown: np.ndarray, middle: int) -> Iterator[np.ndarray]:
     """The frames ``shown``, scaled down, with a box round the item's face."""
-    small, face = _scaled(probed, middle, _LONGEST_PX), lookup.job.item.face
+    small, face = _scaled(lookup.decomb(probed, shown), middle, _LONGEST_PX), lookup.job.item.face
     for frame in FrameReader(small).frames(shown):
         if face is None:
             yield frame

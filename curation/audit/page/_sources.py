@@ -5,9 +5,11 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
+from faceloom.curation.footage._composite.names import split_rate
 from faceloom.curation.footage.video import VideoError
 from faceloom.host.machine import cores
 from faceloom.runtime.subprocesses import apart
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote, location
 
 _ItemT = TypeVar("_ItemT")
@@ -19,9 +21,17 @@ WITHHELD = "samples of this source were removed, perhaps by a takedown"
 
 def unreadable(path: str, called: str = "the source file") -> str:
     """Why no picture can be read from ``path``, which the sentence calls ``called``; "" if that is worth a try."""
-    if "://" in path and is_remote(location(path)):
+    holder = find_on_disk(path)
+    if "://" in holder and is_remote(location(holder)):
         return f"{called} is remote, and only local sources have pictures"
-    return "" if os.path.isfile(path) else f"{called} no longer exists"  # noqa: PTH113  # a page asks 20 000 times
+    return "" if os.path.exists(holder) else f"{called} no longer exists"  # noqa: PTH110  # a page asks 20 000 times
+
+
+def find_on_disk(path: str) -> str:
+    """What holds the source: its archive, the folder of its frames, or the file itself."""
+    if member := split_member(path):
+        return member[0]
+    return str(location(path).parent) if split_rate(path) else path
 
 
 def read_apart(

@@ -2,17 +2,18 @@
 
 import time
 from bisect import bisect_left, insort
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
 from typing import Any
 
 import cv2
 import numpy as np
 
+from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.audit.page._sources import note_of, read_apart
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 
 _LONGEST_PX = 400
 _QUALITY = 65
@@ -61,30 +62,42 @@ def fair_parts(wanted: Sequence[int], most: int) -> list[int]:
     return [parts[at] for at in range(len(wanted))]
 
 
-def read_stills(asked: Sequence[tuple[str, Sequence[float]]], patience_s: float) -> Iterator[Stills]:
-    """For each path, the frames at its ascending times, as many as take ``patience_s``. A bad source raises nothing."""
-    items = [(path, times_s, patience_s) for path, times_s in asked]
+def read_stills(asked: Sequence[tuple[Judged, Sequence[float]]], patience_s: float) -> Iterator[Stills]:
+    """For each source, the frames at its ascending times, as many as take ``patience_s``. A bad source raises nothing."""
+    items = [(source, times_s, patience_s) for source, times_s in asked]
     for stills in read_apart(_read, items, patience_s + _GRACE_S):
         yield Stills(note=stills) if isinstance(stills, str) else stills
 
 
-def _read(asked: tuple[str, Sequence[float], float]) -> Stills:
-    path, times_s, patience_s = asked
-    end, pictures = time.monotonic() + patience_s, {}
+def _read(asked: tuple[Judged, Sequence[float], float]) -> Stills:
+    source, times_s, patience_s = asked
+    end = time.monotonic() + patience_s
     try:
-        probed = probe(path)
-        shown_s, wanted_s = probed.pts_s - probed.pts_s[0], np.array(times_s)
-        wanted_s = wanted_s[wanted_s <= shown_s[-1] + 1 / (probed.fps or 1)]
-        indices = np.searchsorted(shown_s, wanted_s + 1e-6, "right") - 1
-        seeks = np.flatnonzero((np.diff(wanted_s) > _SEEK_S) & (probed.timed and not probed.joined)) + 1
-        frames = chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks)))
-        for time_s, frame in zip(wanted_s.tolist(), frames, strict=True):
-            pictures[time_s] = small_jpeg(frame)
-            if time.monotonic() > end:
-                return Stills(pictures)
+        with source.open() as probed:
+            stills = _take(probed, times_s, end)
     except Exception as error:  # the page then lacks only these frames
-        return Stills(pictures, note_of(error))
-    return Stills(pictures, "" if len(wanted_s) == len(times_s) else "the source ends before this time")
+        return Stills(note=note_of(error))
+    return replace(stills, note=stills.note.replace(probed.path, source.clip.path))
+
+
+def _take(probed: Probe, times_s: Sequence[float], end: float) -> Stills:
+    shown_s, pictures = probed.pts_s - probed.pts_s[0], {}
+    left_s = deque(time_s for time_s in times_s if time_s <= shown_s[-1] + 1 / (probed.fps or 1))
+    note = "" if len(left_s) == len(times_s) else "the source ends before this time"
+    while left_s:
+        indices = np.searchsorted(shown_s, np.array(left_s) + 1e-6, "right") - 1
+        seeks = np.flatnonzero((np.diff(left_s) > _SEEK_S) & (probed.timed and not probed.joined)) + 1
+        try:
+            for frame in chain.from_iterable(map(FrameReader(probed).frames, np.split(indices, seeks))):
+                pictures[left_s.popleft()] = small_jpeg(frame)
+                if not left_s or time.monotonic() > end:
+                    break
+        except VideoError as error:  # the frames behind the damage may be whole
+            note = str(error)
+            left_s.popleft()
+        if time.monotonic() > end:
+            break
+    return Stills(pictures, note)
 
 
 def small_jpeg(frame: np.ndarray) -> bytes:

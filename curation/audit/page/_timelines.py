@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._batches import PART, ROW, joined
+from faceloom.curation._pipeline import judged
 from faceloom.curation._time.account import Account
 from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import LOOKED_UP, places, unplaced, window_frames
@@ -49,7 +50,7 @@ class SourceSample:
     ``named`` are clip ids or source keys. Each of the ledger's ``sources`` draws a lot, and the lowest lots win.
     """
 
-    COLUMNS = (*COLUMNS, "path", "track", ROW, PART)
+    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", ROW, PART)
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
         self.named, self._missing = named, list(named)
@@ -117,10 +118,11 @@ def timelines(
     (taken, named), config, frames = sample.finish(dataset), recorded_config(record.config), window_frames(record)
     table = stretch_table(taken, frames, places(dataset, taken, unplaced(taken)[:LOOKED_UP], frames))
     table = with_persons(dataset, table, taken).combine_chunks()
-    sources = list(_sources(table, taken, kept_out(dataset)))
+    found = list(_sources(table, taken, kept_out(dataset), judged.Finder(dataset, config)))
+    sources, files = [source for source, _ in found], {source.rows: file for source, file in found}
     of_named = conformed(taken).select(["of_clip", "clip_id"]).filter(_named_rows(taken, sample.named))
     clips = set(pc.coalesce(*of_named.columns).to_pylist())
-    pictures = _add_frames(sources[:named] if named else _pictured(sources, table), table, clips, say)
+    pictures = _add_frames(sources[:named] if named else _pictured(sources, table), files, table, clips, say)
     if people:
         framed = ((table.slice(each.rows[at], 1), n) for each in sources for at, (_, n) in each.frames.items())
         add_glimpses(people, ((row.to_pylist()[0], pictures[number]) for row, number in framed))
@@ -166,19 +168,25 @@ def _named_rows(rows: pa.Table, named: Sequence[str]) -> Flags:
     return found
 
 
-def _sources(table: pa.Table, ledger: pa.Table, taken_down: KeptOut) -> Iterator[Source]:
-    """The sources of a ``table`` of stretches, which was made from ``ledger``."""
+def _sources(
+    table: pa.Table, ledger: pa.Table, taken_down: KeptOut, finder: judged.Finder
+) -> Iterator[tuple[Source, judged.Judged]]:
+    """The sources of a ``table`` of stretches, which was made from ``ledger``, each with its file."""
     starts = np.flatnonzero(np.diff(source_numbers(table), prepend=-1))
-    names = ledger.select(["dataset", "source_key", "path"]).take(
-        np.unique(source_numbers(ledger), return_index=True)[1]
+    # A kept row tells most about the file, and a failed one least.
+    order = np.argsort(
+        pc.index_in(ledger["outcome"], pa.array(["kept", "rejected"])).fill_null(2).to_numpy(), kind="stable"
     )
-    paths = {(row["dataset"], row["source_key"]): row["path"] for row in names.to_pylist()}
+    names = ledger.select([name for name in (*judged.COLUMNS, PART) if name in ledger.column_names])
+    rows = names.take(order[np.unique(source_numbers(ledger)[order], return_index=True)[1]]).to_pylist()
+    files = zip(rows, finder.find(rows, [row[PART] for row in rows]), strict=True)
+    paths = {(row["dataset"], row["source_key"]): (row["path"], file) for row, file in files}
     is_gone = lost_samples(table, ledger).tolist()
     firsts = table.select(["dataset", "source_key"]).take(starts).to_pylist()
     for (start, stop), first in zip(pairwise([*starts.tolist(), len(table)]), firsts, strict=True):
-        path = paths[first["dataset"], first["source_key"]]
+        path, file = paths[first["dataset"], first["source_key"]]
         note = WITHHELD if any(is_gone[start:stop]) or taken_down.may_show(first | {"path": path}) else ""
-        yield Source(path, range(start, stop), note)
+        yield Source(file.clip.path, range(start, stop), note), file
 
 
 def _pictured(sources: Sequence[Source], table: pa.Table) -> list[Source]:
@@ -196,7 +204,13 @@ def _pictured(sources: Sequence[Source], table: pa.Table) -> list[Source]:
     return list(chosen.values())[:PICTURED_SOURCES]
 
 
-def _add_frames(sources: Sequence[Source], table: pa.Table, clips: set[str], say: Callable[[str], None]) -> list[bytes]:
+def _add_frames(
+    sources: Sequence[Source],
+    files: Mapping[range, judged.Judged],
+    table: pa.Table,
+    clips: set[str],
+    say: Callable[[str], None],
+) -> list[bytes]:
     """Give frames to ``sources``, and return the pictures. If there are ``clips``: to all their stretches, and no others."""
     for source in sources:
         source.note = source.note or unreadable(source.path)
@@ -210,7 +224,7 @@ def _add_frames(sources: Sequence[Source], table: pa.Table, clips: set[str], say
         for rows, most in zip(wanted, parts, strict=True)
     ]
     plans = [(source, times) for source, times in zip(sources, planned, strict=True) if times]
-    asked = [(source.path, sorted(set(times.values()))) for source, times in plans]
+    asked = [(files[source.rows], sorted(set(times.values()))) for source, times in plans]
     pictures: list[bytes] = []
     read = counting(read_stills(asked, _ASKED_PATIENCE_S if clips else _PATIENCE_S), len(asked), "source")
     for done, ((source, times), stills) in enumerate(zip(plans, read, strict=True), 1):

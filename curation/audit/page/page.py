@@ -12,6 +12,7 @@ from typing import Any
 import faceloom
 from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation._batches import PART
+from faceloom.curation._pipeline.judged import Finder
 from faceloom.curation._time.account import Account
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page._exported import exported_picture, exported_preview, prompt_of
@@ -23,7 +24,7 @@ from faceloom.curation.audit.page._survey import Asked, survey
 from faceloom.curation.audit.page._timelines import timelines
 from faceloom.curation.audit.page.contents import rule_texts
 from faceloom.curation.audit.page.examples import Example
-from faceloom.curation.audit.page.previews import Preview, _kept_preview, source_previews
+from faceloom.curation.audit.page.previews import Preview, _kept_preview, _source_previews
 from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
@@ -178,11 +179,8 @@ def _examples(
     text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
     said = _read_captions(stored.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
     lost = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld]
-    shown = [_rejected_part(row) for row in lost]
-    from_sources = source_previews(
-        shown,
-        {clip.clip_id: text_boxes[row["clip_id"]] for clip, row in zip(shown, lost, strict=True)},
-    )
+    sources = zip(Finder(stored.dataset).find(lost, [row[PART] for row in lost]), lost, strict=True)
+    from_sources = _source_previews([(source, _rejected_part(row), row.get("text_boxes")) for source, row in sources])
     made = []
     for number, (example, row) in enumerate(counting(examples, len(examples), "preview"), 1):
         caption = said.get(row["clip_id"])

@@ -10,10 +10,11 @@ import av
 import cv2
 import numpy as np
 
+from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation._vision.faces import CensusConfig, FaceFinder
 from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
-from faceloom.curation.footage.video import FrameReader, in_span, probe, sample_indices
+from faceloom.curation.footage.video import FrameReader, in_span, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
@@ -35,6 +36,8 @@ _DRAWN = 2
 _TEXT = (255, 60, 200)
 _CENSUS_EVERY = 6
 _DEADLINE_S = 120.0
+_Asked = tuple[Judged, Clip, Sequence[float] | None]
+"""A source, a span of it, and the boxes of its text."""
 
 
 @dataclass(frozen=True)
@@ -78,12 +81,16 @@ def source_previews(
     They also show the ``text_boxes`` that the ledger has, by clip id.
     A bad source raises nothing. Its preview has no video, and a note with the reason.
     """
+    return _source_previews([(Judged(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
+
+
+def _source_previews(asked: Sequence[_Asked]) -> Iterator[Preview]:
     try:
         task_file, missing = landmarker_file("faceloom audit"), ""
     except UserError as error:
         task_file, missing = None, f"without landmarks: {error}"
-    notes = [unreadable(clip.path, clip.path) for clip in clips]
-    tried = [(clip, text_boxes.get(clip.clip_id)) for clip, note in zip(clips, notes, strict=True) if not note]
+    notes = [unreadable(source.clip.path, source.clip.path) for source, _, _ in asked]
+    tried = [each for each, note in zip(asked, notes, strict=True) if not note]
     made = read_apart(_source_preview, tried, _DEADLINE_S, partial(_start, task_file))
     for note in notes:
         if isinstance(preview := note or next(made), str):
@@ -101,17 +108,17 @@ def _start(task_file: Path | None) -> None:
     _finder = FaceFinder(task_file, CensusConfig(tiles=4)) if task_file else None
 
 
-def _source_preview(asked: tuple[Clip, Sequence[float] | None]) -> Preview:
-    clip, text_boxes = asked
+def _source_preview(asked: _Asked) -> Preview:
+    source, clip, text_boxes = asked
     try:
-        probed = probe(clip.path)
-        span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
-        if not len(span):
-            return Preview(None, "its span lies outside the video")
-        chosen = span[sample_indices(probed.pts_s[span], _FPS)]
-        first = max(0, (len(chosen) - _FRAMES) // 2)
-        frames = FrameReader(probed).frames(chosen[first : first + _FRAMES])
-        return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _FPS, _CRF))
+        with source.open() as probed:
+            span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
+            if not len(span):
+                return Preview(None, "its span lies outside the video")
+            chosen = span[sample_indices(probed.pts_s[span], _FPS)]
+            first = max(0, (len(chosen) - _FRAMES) // 2)
+            frames = FrameReader(probed).frames(chosen[first : first + _FRAMES])
+            return Preview(encode_video(_drawn(frames, _corners(text_boxes)), _FPS, _CRF))
     except Exception as error:  # the page then lacks only this preview
         return Preview(None, note_of(error))
 

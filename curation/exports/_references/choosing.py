@@ -15,13 +15,13 @@ from numpy.typing import NDArray
 
 from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation._measured import measured_rows
+from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._audio_rules import judge_audio
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Place, drawn
 from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
 from faceloom.curation.exports._references.samples import Chosen, is_chosen, kept_samples
 from faceloom.curation.exports.targets import Target
-from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import fragments
@@ -34,9 +34,9 @@ _DRAWS = 3
 _SPEAKING_COLUMN, _LEAST_SPEAKING_S = "speaker_speaking_s", 2.0
 _SPEAKER_COLUMNS = _SPEAKING_COLUMN, LISTENING_COLUMN, OVERLAP_COLUMN
 _LARGE_PX = 256  # a larger face is no better
-_TEXTS = ("of_clip", "track", "dataset", "source_key", "path", "audio_path")
+_TEXTS = (*judged.COLUMNS, "track")
 _STATISTICS = ("face_height_px", "yaw_p95_deg", "occluded_share", "sharpness")
-_COLUMNS = pa.schema(dict.fromkeys(("clip_id", *_TEXTS), pa.string()) | dict.fromkeys(_STATISTICS, pa.float64()))
+_COLUMNS = pa.schema(dict.fromkeys(_TEXTS, pa.string()) | dict.fromkeys(_STATISTICS, pa.float64()))
 
 
 class Chooser:
@@ -48,7 +48,8 @@ class Chooser:
     def __init__(self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: Chosen) -> None:
         tables = list(kept_samples(dataset, parts, _COLUMNS))
         self._starts = np.cumsum([0, *map(len, tables)])
-        self._samples = samples = pa.concat_tables(tables).combine_chunks()
+        self._finder = judged.Finder(dataset, config)
+        self._samples = samples = self._finder.moves.follow(pa.concat_tables(tables)).combine_chunks()
         self._places = places = places_of(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
         self._usable = is_chosen(samples, chosen, SampleTable(dataset).left_out()["clip_id"])
         elsewhere = "reference" in target.parts and not target.pose_on_reference
@@ -89,8 +90,9 @@ class Chooser:
         return Candidates(named[0], named[1], self._whole_windows)
 
     def _named(self, row: int, place: Place) -> Candidate:
-        source = {name: self._samples[name][row].as_py() for name in ("dataset", "source_key", "path", "audio_path")}
-        return Candidate(self._id(row), int(np.searchsorted(self._starts, row, "right")) - 1, Clip(**source), place)
+        cells = {name: self._samples[name][row].as_py() for name in judged.COLUMNS}
+        part = int(np.searchsorted(self._starts, row, "right")) - 1
+        return Candidate(cells["clip_id"], part, self._finder.describe(cells, part), place)
 
 
 @dataclass(frozen=True)

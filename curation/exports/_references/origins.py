@@ -8,7 +8,7 @@ from typing import Literal, get_args
 
 import pyarrow as pa
 
-from faceloom.curation.manifest.clips import Clip
+from faceloom.curation._pipeline.judged import Judged
 
 Kind = Literal["reference", "voice"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -19,11 +19,11 @@ FIELDS = [pa.field(f"{kind}_{name}", of_type) for kind in KINDS for name, of_typ
 
 @dataclass(frozen=True)
 class Candidate:
-    """A sample of ``part`` that shows a clip's person. Of its ``clip``, only the source is known."""
+    """A sample of ``part`` that shows a clip's person."""
 
     sample: str
     part: int
-    clip: Clip
+    source: Judged
     place: Place
 
 

@@ -13,7 +13,8 @@ from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation._pipeline.fetch import FetchError, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, TooLargeError, _Sources
+from faceloom.curation._pipeline.judged import Opener
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Origin, drawn
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._sizes import Size
@@ -28,7 +29,7 @@ from faceloom.curation.exports._timeline import (
 )
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak, unclipped
-from faceloom.curation.footage.video import FrameReader, Probe, VideoError
+from faceloom.curation.footage.video import FrameReader, NotAFileError, Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import machine_is_at_fault
@@ -41,8 +42,8 @@ _OPEN_SOURCES = 6
 _BLINKS, _JAW_OPEN = [9, 10], 25  # among the blendshapes
 _BESIDE_FACE = 0.2  # of its width and height, on each side, if a crop gets another shape
 _FADE_S = 0.01  # a voice that is cut in a word would begin with a click
-_UNREADABLE = VideoError, FetchError, OSError
-_OF_CANDIDATE = *_UNREADABLE, UnfitError, SourceChangedError, DamageError, av.FFmpegError
+_UNREADABLE = FetchError, NotAFileError, TooLargeError
+_OF_CANDIDATE = VideoError, FetchError, OSError, UnfitError, SourceChangedError, DamageError, av.FFmpegError
 
 Taken = TypeVar("Taken")
 Fields = Callable[[str], Any]
@@ -56,8 +57,8 @@ class Taker:
     """
 
     def __init__(self, root: Path, storage: StorageConfig, shapes: Shapes | None, reframer: Reframer | None) -> None:
-        self._root, self._storage, self._shapes, self._reframer = root, storage, shapes, reframer
-        self._open: dict[str, _Sources] = {}  # the one that was used last comes last
+        self._root, self._shapes, self._reframer = root, shapes, reframer
+        self._opener = Opener(storage, _OPEN_SOURCES)
         self._unreadable: set[str] = set()
 
     def image(
@@ -74,42 +75,33 @@ class Taker:
 
     def close(self) -> None:
         """Remove the copies of remote sources."""
-        while self._open:
-            self._open.popitem()[1].close()
+        self._opener.close()
 
     def _first(
-        self, candidates: Iterable[Candidate], take: Callable[[Clip, Fields], tuple[Taken, float]]
+        self, candidates: Iterable[Candidate], take: Callable[[Clip, Fields, Probe, _Sources], tuple[Taken, float]]
     ) -> tuple[Taken, Origin] | None:
         for each in candidates:
-            if each.clip.path in self._unreadable:
+            if (clip := each.source.clip).path in self._unreadable:
                 continue
             try:
-                taken, time_s = take(each.clip, self._fields(each))
+                with self._opener.open(each.source) as opened:
+                    taken, time_s = take(clip, self._fields(each), *opened)
             except _OF_CANDIDATE as error:
                 if _is_of_machine(error):
                     raise
+                if isinstance(error, _UNREADABLE):
+                    self._unreadable.add(clip.path)  # or every clip would wait for all tries to fetch it
                 continue
-            return taken, Origin(each.sample, each.clip.source_key, time_s, each.place)
+            return taken, Origin(each.sample, clip.source_key, time_s, each.place)
         return None
 
     def _fields(self, candidate: Candidate) -> Fields:
         index, tar = read_index(index_path(self._root, candidate.part)), tar_path(self._root, candidate.part)
         return lambda name: decode_field(name, read_field(tar, index.entry(candidate.sample, name)))
 
-    def _probed(self, clip: Clip) -> Probe:
-        sources = self._open.pop(clip.path) if clip.path in self._open else _Sources(self._storage)
-        self._open[clip.path] = sources
-        if len(self._open) > _OPEN_SOURCES:
-            self._open.pop(next(iter(self._open))).close()
-        try:
-            return sources.probe(sources.open(clip).path(StepClock()))
-        except _UNREADABLE as error:
-            if not _is_of_machine(error):
-                self._unreadable.add(clip.path)  # or every clip would wait for all tries to fetch it
-            raise
-
-    def _image(self, clip_id: str, size: Size, fps: int, clip: Clip, field: Fields) -> tuple[NDArray[np.uint8], float]:
-        probed = self._probed(clip)
+    def _image(
+        self, clip_id: str, size: Size, fps: int, _clip: Clip, field: Fields, probed: Probe, _sources: _Sources
+    ) -> tuple[NDArray[np.uint8], float]:
         meta = on_timeline(field("meta.json"), probed)
         probed, valid = as_curated(probed, meta), meta["n_valid"]
         shown = shown_frames(probed, meta, fps, 1)
@@ -128,9 +120,17 @@ class Taker:
         return render_window(next(FrameReader(probed).frames([at])), crop), float(probed.pts_s[at] - probed.pts_s[0])
 
     def _voice(
-        self, own: Clip, own_s: tuple[float, float], whole_window: bool, rate: int, clip: Clip, field: Fields
+        self,
+        own: Clip,
+        own_s: tuple[float, float],
+        whole_window: bool,
+        rate: int,
+        clip: Clip,
+        field: Fields,
+        probed: Probe,
+        sources: _Sources,
     ) -> tuple[NDArray[np.float32], float]:
-        meta, probed = field("meta.json"), self._probed(clip)
+        meta = field("meta.json")
         if whole_window and "longer" in meta:
             meta = meta | {"pts_s": meta["longer"]["pts_s"], "n_valid": len(meta["longer"]["pts_s"])}
         meta, hearing = on_timeline(meta, probed), Hearing.of_meta(meta)
@@ -139,7 +139,7 @@ class Taker:
         if clip.path == own.path and start_s < own_s[1] and own_s[0] < end_s:
             raise UnfitError("is the clip's own audio")
         if hearing.from_file:
-            probed = with_audio(self._open[clip.path], clip, probed, meta["audio_file_bytes"], StepClock())
+            probed = with_audio(sources, clip, probed, meta["audio_file_bytes"], StepClock())
         sound = heard(probed, hearing, float(start_s), float(end_s - start_s), rate)
         if sound is None or peak(sound) <= SILENCE:
             raise UnfitError("has no sound")

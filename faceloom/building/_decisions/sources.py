@@ -1,70 +1,46 @@
 """Recognises a video under another name. A folder's name is that of its dataset, so renaming it renames all sources."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
-from contextlib import suppress
-from functools import cached_property, partial
+from collections.abc import Iterable, Mapping
+from functools import cached_property
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._analyse.tables import PARTS
-from faceloom.shards._format.analysis import AnalysisError, list_versions, read_columns, read_record
-from faceloom.shards._format.catalogue import Catalogue, Extract
+from faceloom.curation._pipeline.stored_checksums import read_stored_checksums
+from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import Decision, Place
 from faceloom.shards._format.places import Places, committed_parts, fragments, read_samples
-from faceloom.shards._format.storage import map_parts
 from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
 """Dataset and source key."""
-_OF_LEDGER = pa.schema(dict.fromkeys(("clip_id", "dataset", "source_key", "duplicate_of"), pa.string()))
-_FILES = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
-
-
-def _read_files(root: Path, part: int, ledger: str | None = None) -> pa.Table:
-    """The size and checksum of each clip's files."""
-    if PARTS.name not in (record := read_record(root, part, ledger)).tables:
-        return _FILES.empty_table()
-    rows = read_columns(root, PARTS.name, part, record, _FILES.names).to_pylist()
-    return pa.Table.from_pylist(list({row["clip_id"]: row for row in rows if row["source"]}.values()), _FILES)
-
-
-def _extract(root: Path, part: int, version: str) -> pa.Table:
-    return _read_files(root, part, version.split()[0]) if version else _FILES.empty_table()
-
-
-FILES_EXTRACT = Extract("files", 1, _extract, partial(list_versions, PARTS.name))
+_OF_LEDGER = pa.schema(
+    dict.fromkeys(("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "file_checksum"), pa.string())
+)
 
 
 def _read_sources(root: Path, catalogue: Catalogue) -> pa.Table:
-    """For each row of the ledger its source, its ``part``, and its ``file`` as the analysis has it. A duplicate has none."""
-    record = DatasetRecord.load(root)
-
-    def read_directly(part: int) -> pa.Table:
-        with suppress(AnalysisError):  # the build has told of a damaged analysis already
-            return _read_files(root, part, record.ledger[part] if part < len(record.ledger) else None)
-        return _FILES.empty_table()
-
-    parts = range(len(record.ledger)) or committed_parts(root)
+    """For each row of the ledger its source, its ``part``, and the checksum of its ``file``. A duplicate has none."""
+    parts = range(len(DatasetRecord.load(root).ledger)) or committed_parts(root)
     ledgers = [ledger for _, ledger in fragments(root, _OF_LEDGER.names, parts)]
     rows = pa.concat_tables([_OF_LEDGER.empty_table(), *ledgers], promote_options="default")
-    blocks = catalogue.read_blocks(FILES_EXTRACT, parts, None, partial(map_parts, root, read_directly))
-    files = pa.concat_tables([_FILES.empty_table(), *blocks])
+    files = read_stored_checksums(root, parts, catalogue)
     clips = pc.if_else(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"], None)
-    rows = rows.select(["dataset", "source_key"]).append_column(
-        "file", files["source"].take(pc.index_in(clips, files["clip_id"]))
-    )
+    # The analysis comes first, because older datasets have only that, and it leaves out an audio file that is not used.
+    stored = files["source"].take(pc.index_in(pc.coalesce(rows["of_clip"], clips), files["clip_id"]))
+    checksums = pc.if_else(pc.is_valid(clips), pc.coalesce(stored, rows["file_checksum"]), None)
+    rows = rows.select(["dataset", "source_key"]).append_column("file", checksums)
     return rows.append_column("part", [np.repeat(np.array(parts, np.int32), list(map(len, ledgers)))]).combine_chunks()
 
 
 def _list_files(rows: pa.Table) -> dict[Source, str | None]:
-    """The first file of each source in ``rows``."""
+    """The file of each source in ``rows`` that was judged last."""
     found: dict[Source, str | None] = {}
     for dataset, key, file in zip(*(rows[name].to_numpy() for name in ("dataset", "source_key", "file")), strict=True):
-        found[dataset, key] = found.get((dataset, key)) or file
+        found[dataset, key] = file or found.get((dataset, key))
     return found
 
 
@@ -91,13 +67,19 @@ class Renaming:
         keys = _select(self._rows, "file", filter(None, before.values()))["source_key"].to_numpy()
         for source, file in _list_files(_select(self._rows, "source_key", keys)).items():
             by_file[file].append(source)
+        self._before = before
         same = {source: by_file[file] for source, file in before.items() if file}
         self._names = {source: names for source, names in same.items() if names and names != [source]}
 
     @cached_property
-    def sources(self) -> Collection[Source]:
-        """All that ``dataset`` has."""
+    def sources(self) -> Mapping[Source, str | None]:
+        """All that ``dataset`` has, each with the checksum of its files."""
         return _list_files(self._rows)
+
+    def is_other_video(self, source: Source) -> bool:
+        """Whether the video of the earlier ``source`` is known to be gone, and another one has its name."""
+        files = self._before.get(source), self.sources.get(source)
+        return source not in self._names and len({file.partition("+")[0] for file in files if file}) > 1
 
     @cached_property
     def _samples(self) -> Places:

@@ -4,7 +4,8 @@ import shlex
 from pathlib import Path
 
 from faceloom.building._decisions.inheriting import merged, to_inherit
-from faceloom.building._decisions.sources import FILES_EXTRACT, Renaming
+from faceloom.building._decisions.sources import Renaming
+from faceloom.curation._pipeline.stored_checksums import FILES_EXTRACT
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime._tasks import map_tasks

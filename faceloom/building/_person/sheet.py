@@ -3,14 +3,15 @@
 from collections.abc import Sequence
 from io import BytesIO
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from PIL import Image, ImageDraw, ImageFont, PngImagePlugin
 
 from faceloom.building._request import Request
+from faceloom.curation._pipeline.judged import COLUMNS, Finder, Judged
 from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.ledger import read_fragments
 from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.dataset import ledger_path
@@ -31,7 +32,8 @@ def write_sheet(request: Request, candidates: Sequence["Candidate"]) -> str:
     path = request.people_sheet
     if path.exists() and not is_sheet(path):
         return f"there are no pictures, because {path} is another file"
-    sources = [_source(request.dataset, each) for each in candidates]
+    rows = [_read_row(request.dataset, each) for each in candidates]
+    sources = Finder(request.dataset).find(rows, [each.lane["part"] for each in candidates])
     asked = [
         (source, each.lane["best_s"], each.lane["best_box"]) for source, each in zip(sources, candidates, strict=True)
     ]
@@ -57,19 +59,19 @@ def remove_sheet(request: Request) -> None:
         request.people_sheet.unlink()
 
 
-def _source(dataset: Path, candidate: "Candidate") -> str:
-    (ledger,) = read_fragments([ledger_path(dataset, candidate.lane["part"])], ["clip_id", "path"])
-    return str(ledger["path"][ledger["clip_id"].to_pylist().index(candidate.lane["clip_id"])].as_py())
+def _read_row(dataset: Path, candidate: "Candidate") -> dict[str, Any]:
+    (ledger,) = read_fragments([ledger_path(dataset, candidate.lane["part"])], [*COLUMNS])
+    return dict(next(row for row in ledger.to_pylist() if row["clip_id"] == candidate.lane["clip_id"]))
 
 
-def _face(asked: tuple[str, float, Sequence[float]]) -> np.ndarray | str:
+def _face(asked: tuple[Judged, float, Sequence[float]]) -> np.ndarray | str:
     """A square around the box at that time of the source, uint8 RGB; or why there is none."""
-    path, time_s, box = asked
-    if why := unreadable(path):
+    source, time_s, box = asked
+    if why := unreadable(source.clip.path):
         return why
     try:
-        probed = probe(path)
-        (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
+        with source.open() as probed:
+            (frame,) = FrameReader(probed).frames(np.abs(probed.pts_s - probed.pts_s[0] - time_s).argmin()[None])
     except Exception as error:  # the message then lacks only this picture
         return note_of(error)
     corners = np.reshape(box, (2, 2)) * frame.shape[1::-1]

@@ -31,6 +31,7 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     if not (given := _read_given(earlier)):
         return []
     samples, renaming = read_samples(dataset), Renaming(earlier, dataset)
+    given = [each for each in given if not renaming.is_other_video((each[0]["dataset"], each[0]["source_key"]))]
     found = _match_places(given, samples, renaming)
     of_sources = _captions_of_sources(given, read_samples(earlier), renaming)
     by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)

@@ -10,6 +10,7 @@ from PIL import Image
 
 from faceloom._compat.steps.examine import FaceTools, Findings, Trace, examine
 from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.audit import rejected_sheet
 from faceloom.curation.audit.evidence import Evidence, evidence
 from faceloom.curation.audit.inspect import inspect
@@ -124,6 +125,7 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
         {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 100}}
     )
     monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
-    found = rejected_sheet._look(vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]})
+    row = vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]}
+    found = rejected_sheet._look((row, Judged(clip)))
     assert found.note.startswith("height of the face")
     assert all(1.9 < float(caption.split()[0]) < 4.4 and caption.endswith("!") for _, caption in found.frames)

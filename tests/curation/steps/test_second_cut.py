@@ -6,6 +6,7 @@ import tarfile
 from collections import Counter
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
@@ -17,10 +18,12 @@ from faceloom.curation._cut import drafts, finish
 from faceloom.curation._cut.read_ahead import read_ahead
 from faceloom.curation._cut.shared_tokens import with_tokens
 from faceloom.curation._features.face_tokens import PatchTokens
+from faceloom.curation._pipeline.judged import Finder
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation.adding._columns.stored_window import StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.footage.video import FrameReader, VideoError, probe
+from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
@@ -136,6 +139,30 @@ def sharing(first, tmp_path_factory):
     made, root = cut(first.clip, "face.per=shot"), tmp_path_factory.mktemp("sharing") / "dataset"
     commit(made, root, partial(with_tokens, config=CurationConfig(), planned=None))
     return SimpleNamespace(cut=made, root=root, keys=[each.clip.clip_id for each in made.decisions])
+
+
+def test_a_source_that_was_decided_again_lends_its_analysis_but_not_to_other_bytes(first, tmp_path):
+    again = cut(replace(first.clip, revision=1), reuse=first.root)
+    commit(again, root := tmp_path / "dataset")
+    record = DatasetRecord.load(root)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DatasetRecord, "load", lambda _: record.model_copy(update={"revisions": (None,)}))
+        anew = cut(first.clip, reuse=root)
+        tables, told = Earlier.of(root).find(first.clip, "1:00000000")
+    assert anew.content == first.cut.content
+    assert again.calls["encoded"] == anew.calls["encoded"] == 0
+    assert (tables, told.changed) == ({}, True)
+
+
+def test_without_a_checksum_in_the_ledger_the_analysis_tells_another_file(first, tmp_path):
+    row, file = read_ledger(first.root).to_pylist()[1], tmp_path / "talk.mp4"
+    (source,) = Finder(first.root).find([row | {"file_checksum": None, "path": str(file)}], [0])
+    file.write_bytes(Path(first.clip.path).read_bytes())
+    with source.open() as probed:
+        assert len(probed.pts_s) == 72
+    file.write_bytes(file.read_bytes() + bytes(8))
+    with pytest.raises(VideoError, match="it has other bytes"), source.open():
+        pass
 
 
 def test_the_samples_of_a_shot_store_the_tokens_of_the_first(first, sharing):
