@@ -19,7 +19,7 @@ from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, _Listed, _write_lists
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
-from faceloom.shards._format.left_out import DROPPED, REASONS
+from faceloom.shards._format.left_out import DROPPED, REASONS, REPLACED
 from faceloom.shards._format.storage import parquet_source, part_numbers, write_table
 from faceloom.shards.dataset import part_name
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -43,8 +43,8 @@ _SIZE = ("width", "height")
 
 
 def is_drop(reason: object) -> bool:
-    """Whether a sample is left out for this ``reason`` because it, or its better copy, was dropped."""
-    return isinstance(reason, str) and reason.startswith(REASONS) and reason.endswith(DROPPED)
+    """Whether a sample is left out for this ``reason`` because it, or its better copy, was dropped or replaced."""
+    return isinstance(reason, str) and reason.startswith(REASONS) and reason.endswith((DROPPED, REPLACED))
 
 
 def is_set_aside(row: Mapping[str, object]) -> bool:

@@ -36,6 +36,7 @@ from faceloom.host._counting import counting
 from faceloom.page.html import assemble, is_page
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards._format.trigger import with_trigger
@@ -114,7 +115,7 @@ def write_page(
         "version": faceloom.__version__,
         "complete": record.complete,
         "written": _written(dataset),
-        "clips": record.manifest.clips,
+        "clips": record.manifest.clips - Replaced(dataset, record).count_clips(),
         "fingerprint": record.config_fingerprint,
         "rules": rule_texts(config),
         "config": other_than_default(config),

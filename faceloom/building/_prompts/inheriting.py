@@ -15,6 +15,7 @@ from faceloom.shards._format.captions import Caption, StoredCaptions, by_clip, w
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.places import Places, committed_parts, place_of, read_samples
+from faceloom.shards._format.replaced import Replaced, read_replaced
 from faceloom.shards._format.sample_captions import FROM_LABEL, SampleCaptions
 
 _Given = list[tuple[dict[str, Any], Caption]]
@@ -28,12 +29,13 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
     A sample gets the caption of the earlier one that it overlaps most, if that is half of the shorter of the two. If a table
     gave several samples of a source one caption, and none another, every sample of the source gets it.
     """
-    if not (given := _read_given(earlier)):
+    replaced = read_replaced(earlier)
+    if not (given := _read_given(earlier, replaced)):
         return []
-    samples, renaming = read_samples(dataset), Renaming(earlier, dataset)
+    samples, renaming = read_replaced(dataset).without(read_samples(dataset)), Renaming(earlier, dataset)
     given = [each for each in given if not renaming.is_other_video((each[0]["dataset"], each[0]["source_key"]))]
     found = _match_places(given, samples, renaming)
-    of_sources = _captions_of_sources(given, read_samples(earlier), renaming)
+    of_sources = _captions_of_sources(given, replaced.without(read_samples(earlier)), renaming)
     by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
     for number, row in enumerate(samples.select(["clip_id", "part", "dataset", "source_key"]).to_pylist()):
         if (source := (row["dataset"], row["source_key"])) in of_sources:
@@ -60,12 +62,12 @@ def _is_remade(caption: Caption) -> bool:
     return caption.source.startswith(BY_BUILD) or caption.source in (FROM_FILE, FROM_LABEL, "measured")
 
 
-def _read_given(earlier: Path) -> _Given:
+def _read_given(earlier: Path, replaced: Replaced) -> _Given:
     captions, given = SampleCaptions(earlier, reviewed=False), []
     parts = committed_parts(earlier)
     for some in (parts[at : at + VOLUME_BLOCKS] for at in range(0, len(parts), VOLUME_BLOCKS)):
         if own := {clip: each for clip, each in by_clip(captions.read_table(some)).items() if not _is_remade(each)}:
-            rows = read_samples(earlier, some).to_pylist()
+            rows = replaced.without(read_samples(earlier, some)).to_pylist()
             given += [(row, own[row["clip_id"]]) for row in rows if row["clip_id"] in own]
     return given
 
