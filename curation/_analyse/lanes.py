@@ -130,7 +130,7 @@ class Analyst:
 
         lane = judged(self._lane((0, len(sampling.indices)), part.statistics))
         yield ShotAnalysis([lane])
-        if lane.ended and not all_statistics:
+        if lane.ended and (not all_statistics or part.statistics.get("damaged")):
             return
         with self.clock.step("census"):
             census = whole_census(*self.footage.looks(sampling, of_everybody=False), self.canonical, config)

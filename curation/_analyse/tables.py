@@ -74,6 +74,14 @@ SHOTS: Table[list[tuple[int, int]]] = Table(
     lambda row: [(start, stop) for start, stop in row["spans"].reshape(-1, 2).tolist()],
 )
 
+DAMAGE: Table[list[tuple[float, float]]] = Table(
+    "damage",
+    1,
+    {"spans_s": _DOUBLES},
+    lambda spans: {"spans_s": np.array(spans, np.float64)},
+    lambda row: [(start_s, stop_s) for start_s, stop_s in row["spans_s"].reshape(-1, 2).tolist()],
+)
+
 
 def _encode_changes(changes: Changes) -> Row:
     (width, height), (_, rows, columns) = changes.size, changes.change.shape

@@ -5,6 +5,7 @@ from functools import partial
 from itertools import dropwhile
 
 from faceloom.curation._analyse.combs import decide_decombed
+from faceloom.curation._analyse.damage import decide_salvaged
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.lanes import Analyst, Lane
 from faceloom.curation._analyse.parts import Part, parts_of
@@ -72,13 +73,22 @@ class ClipPipeline:
 
         ``all_statistics`` goes on after a rule is broken, unless every second is taken.
         """
+        decide = partial(self._decomb_and_decide, all_statistics=all_statistics)
+        if self._config.video.salvage:
+            return decide_salvaged(self._clip, probed, self._config.video, self._store, self._clock, decide)
         with self._clock.step("probe"):
             parts = parts_of(self._clip, probed, self._config.video)
-        decide = partial(self._note_and_decide, all_statistics=all_statistics)
+        return decide(parts, ())
+
+    def _decomb_and_decide(self, parts: Sequence[Part], damaged: Sequence[Part], all_statistics: bool) -> Selection:
+        decide = partial(self._note_and_decide, damaged=damaged, all_statistics=all_statistics)
         watched = self._config.edits.find and takes_every_second(self._clip, self._config)
         return decide_decombed(parts, self._store, decide, decomb=self._config.video.decomb, watched=watched)
 
-    def _note_and_decide(self, parts: Sequence[Part], all_statistics: bool) -> Selection:
+    def _note_and_decide(self, parts: Sequence[Part], damaged: Sequence[Part], all_statistics: bool) -> Selection:
+        # The first part names the rule of a clip without a best window. That is the damage, if it has left room for none.
+        has_room = any(len(part.sampling.indices) >= self._config.window.min_frames for part in parts)
+        parts = [*parts, *damaged] if has_room else [*damaged, *parts]
         for part in parts:
             if self._config.voice.find:
                 part.statistics["audio_only"] = 0.0

@@ -102,6 +102,10 @@ def _selected(clip: Clip, tables: Tables, config: CurationConfig) -> Selection |
 
 
 def _is_sampled_alike(part: Part, config: CurationConfig) -> bool:
+    if ("damaged" in part.statistics) != config.video.salvage:
+        return False
+    if part.statistics.get("damaged"):
+        return True
     source_fps, sampling = part.statistics["source_fps"], part.sampling
     fps = analysis_fps(sampling.duration_s, FRAMES, config.video, 0.5 / source_fps if source_fps else 0.0)
     return fps == sampling.fps or first_failure({"duration_s": sampling.duration_s}, config) is not None

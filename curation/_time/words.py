@@ -19,6 +19,7 @@ LABELS = {
     TO_RECOMPUTE: "to be curated again",
     "duplicate": "copy of another file",
     "audio_only": "audio file without pictures",
+    "damaged": "damaged or missing in the file",
     "too_short": "clip too short",
     "too_few_frames": "frame rate too low",
     "crowd": "too many people",

@@ -30,6 +30,8 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
     except (av.FFmpegError, OSError) as error:
         raise UnpairedError(f"cannot be read ({error.strerror}); download or convert it again") from None
     video_s = probed.duration_s + (1 / probed.fps if probed.fps else 0.0)
+    if probed._packets is not None and seconds > video_s:  # only the video may be cut off
+        video_s = min(seconds, probed._packets.end_s - float(probed.pts_s[0]))
     if abs(seconds - video_s) > _APART_S:
         raise UnpairedError(
             f"lasts {seconds:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"

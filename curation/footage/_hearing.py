@@ -80,19 +80,19 @@ def heard_blocks(
     most_channels: Literal[1, 2] = 2,
 ) -> Iterator[np.ndarray]:
     """As :func:`sound_blocks`, with times on the clock of the video, whichever file is read."""
-    path, joined = probed.path, probed.joined
+    path, joined, salvage = probed.path, probed.joined, probed._packets is not None
     if hearing.from_file:
         assert probed._audio_file is not None
         path, joined, start_s = probed._audio_file.path, False, start_s + probed._audio_file.ahead_s
     most: Literal[1, 2] = 2 if hearing.channel else most_channels
 
     def of_track(number: int) -> Iterator[np.ndarray]:
-        with open_footage(path) as container:
+        with open_footage(path, salvage=salvage) as container:
             track = container.streams.audio[number]
             yield from padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most)
 
     span = start_s, duration_s, joined, rate, most
-    for block in sound_blocks(path, *span) if hearing.track is None else of_track(hearing.track):
+    for block in sound_blocks(path, *span, salvage=salvage) if hearing.track is None else of_track(hearing.track):
         voice = on_channel(block, hearing.channel)
         yield voice * np.float32(10 ** (hearing.gain_db / 20)) if hearing.gain_db else voice
 

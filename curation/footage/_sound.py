@@ -9,7 +9,7 @@ import numpy as np
 
 from faceloom.curation.footage._mixing import in_phase, mono, unclipped
 from faceloom.curation.footage._timeline import SECOND, Recording
-from faceloom.curation.footage.containers import _is_broadcast, _recorded
+from faceloom.curation.footage.containers import _forgives, _is_broadcast, _recorded
 
 # A frame that starts this far from the end of the one before was recorded after a pause. Smaller differences are rounding,
 # jitter and the resampler's delay, unless half as much stays for some frames.
@@ -128,27 +128,36 @@ def _frames(
             container.seek(int(max(0.0, early_s) / float(track.time_base)), stream=track)
     except av.FFmpegError:
         container.seek(int(max(0.0, early_s) * av.time_base))  # FLV can be entered at pictures only
-    packets = _recorded(container, track, joined)
-    if not _is_broadcast(container):
-        yield from ((recording, frame) for recording, packet in packets for frame in track.decode(packet))
-        return
-    decoder, heard = track.codec_context, False
+    decoder, broadcast = track.codec_context, _is_broadcast(container)
+    heard: av.AudioFrame | None = None
     damage: av.FFmpegError | None = None
-    for recording, packet in packets:
+    for recording, packet in _recorded(container, track, joined):
         # A recording's sound may last longer than its pictures. The rest would be heard with those of another.
         begin = max(recording.start - _PRIMING, early_s * SECOND)
-        if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
-            continue
-        decoder = _decoder_for(packet, decoder)
+        if broadcast:
+            if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
+                continue
+            decoder = _decoder_for(packet, decoder)
         try:
             frames = decoder.decode(packet)
         except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
-            damage = error
-            continue
-        heard = heard or bool(frames)
+            if not (broadcast or _forgives(container, error)):
+                raise
+            # A single missing frame would pass for jitter, and all behind it would come too early.
+            damage, frames = error, [_make_silent(heard)] if heard and _forgives(container, error) else []
+        heard = frames[-1] if frames else heard
         yield from ((recording, frame) for frame in frames)
     if damage and not heard:
         raise damage
+
+
+def _make_silent(like: av.AudioFrame) -> av.AudioFrame:
+    """A frame of the same form and length, without a time."""
+    frame = av.AudioFrame(like.format.name, like.layout, like.samples)
+    frame.sample_rate = like.sample_rate
+    for plane in frame.planes:
+        plane.update((b"\x80" if like.format.bytes == 1 else b"\0") * plane.buffer_size)
+    return frame
 
 
 def _decoder_for(packet: "av.Packet[Any]", decoder: av.AudioCodecContext) -> av.AudioCodecContext:

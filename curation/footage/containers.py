@@ -6,10 +6,10 @@ copy files of this machine into the dataset, or contact other hosts. So only con
 and the only protocol is ``file``. QuickTime's references to other files are not followed, which is FFmpeg's default.
 """
 
+import errno
 import os
 from bisect import bisect_right
 from collections.abc import Iterator
-from contextlib import suppress
 from fractions import Fraction
 from functools import lru_cache
 from pathlib import Path
@@ -37,16 +37,18 @@ _FORMATS = (
 _OPTIONS = {"format_whitelist": ",".join(_FORMATS), "protocol_whitelist": "file"}
 DECODER_OPTIONS = {"max_pixels": str(MAX_PIXELS)}
 """Options for the codec context of a video stream."""
+_SALVAGING = {"resync_size": str(1 << 30)}  # else a transport stream ends at 64 KiB of zeros
 _SEQUENCE_HEADER = b"\0\0\x01\xb3"  # of MPEG-1 and MPEG-2; the next three bytes are the size
 _UNDECODED = [{"threads": "1", "skip_frame": "all"}] * 16
 """Options for each stream; more streams than this are unusual, and are only opened more slowly."""
 
 
-def open_footage(path: str, *, decode: bool = True) -> av.container.InputContainer:
+def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av.container.InputContainer:
     """The container in the local file ``path``.
 
     FFmpeg decodes a few pictures to open it. Without ``decode`` it does not, which is quicker. Nothing can be decoded then,
-    what the header does not say is unknown, and formats without a header raise ``ValueError``.
+    what the header does not say is unknown, and formats without a header raise ``ValueError``. With ``salvage``, the readers
+    of this package skip packets that cannot be decoded, and end where no more can be read.
 
     Raises ``av.FFmpegError``; its subclass ``av.ArgumentError`` means that the format is not read here.
 
@@ -57,7 +59,7 @@ def open_footage(path: str, *, decode: bool = True) -> av.container.InputContain
     absolute = os.path.abspath(path)  # noqa: PTH100 - links are not resolved
     return av.open(
         absolute,
-        options=_OPTIONS | DECODER_OPTIONS,
+        options=_OPTIONS | DECODER_OPTIONS | (_SALVAGING if salvage else {}),
         stream_options=None if decode else _UNDECODED,  # type: ignore[arg-type]  # PyAV's annotation is wrong
         metadata_errors="replace",
     )
@@ -131,22 +133,42 @@ def frames_of(
     container: av.container.InputContainer, stream: av.VideoStream, *, as_stored: bool = False
 ) -> Iterator[av.VideoFrame]:
     """The pictures of ``stream``, from the container's current position on, deinterlaced unless ``as_stored``."""
-    frames = _decoded(_decoder(stream), packets_of(container, stream))
+    frames = _decoded(container, stream)
     return frames if as_stored else deinterlaced(frames)
 
 
-def _decoded(decoder: av.VideoCodecContext, packets: Iterator["av.Packet[Any]"]) -> Iterator[av.VideoFrame]:
+def _decoded(container: av.container.InputContainer, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
+    decode = _Decoding(_decoder(stream))
+    for packet in packets_of(container, stream):
+        try:
+            yield from decode(packet)
+        except av.FFmpegError as error:
+            if not _forgives(container, error):
+                raise
+
+
+class _Decoding:
     """MPEG-2's decoder forgets the frame that it holds back when the size changes, so it is emptied first."""
-    forgets, size = decoder.name in ("mpeg1video", "mpeg2video"), None
-    for packet in packets:
-        if forgets and packet.is_keyframe and (head := bytes(memoryview(packet)[:7])).startswith(_SEQUENCE_HEADER):
-            if size not in (None, head):
-                for frame in decoder.decode(None):
+
+    def __init__(self, decoder: av.VideoCodecContext) -> None:
+        self._decoder, self._forgets = decoder, decoder.name in ("mpeg1video", "mpeg2video")
+        self._size: bytes | None = None
+
+    def __call__(self, packet: "av.Packet[Any]") -> Iterator[av.VideoFrame]:
+        head = bytes(memoryview(packet)[:7]) if self._forgets and packet.is_keyframe else b""
+        if head.startswith(_SEQUENCE_HEADER):
+            if self._size not in (None, head):
+                for frame in self._decoder.decode(None):
                     frame.time_base = packet.time_base
                     yield frame
-                decoder.flush_buffers()
-            size = head
-        yield from decoder.decode(packet)
+                self._decoder.flush_buffers()
+            self._size = head
+        yield from self._decoder.decode(packet)
+
+
+def _forgives(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
+    """Whether reading goes on: the file was opened to be salvaged, and neither memory nor the disk has failed."""
+    return _SALVAGING.keys() <= container.options.keys() and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
 
 
 def _decoder(stream: av.VideoStream) -> av.VideoCodecContext:
@@ -195,12 +217,25 @@ def _recorded(
 
 @lru_cache(maxsize=4)
 def _recordings(path: str, *_version: int) -> dict[int, list[Recording]]:
-    with open_footage(path) as container:
+    with open_footage(path, salvage=True) as container:
         leading = _pictures(container) or container.streams.audio[0]
         return find_recordings(_demuxed(container, leading, *container.streams.audio), leading.index)
 
 
 def _demuxed(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
     """If a broadcast adds another stream midway, PyAV raises an IndexError after the last packet (seen with 18.1)."""
-    with suppress(IndexError):
+    try:
         yield from container.demux(*streams)
+    except IndexError:
+        return
+    except av.FFmpegError as error:
+        if not _forgives(container, error):
+            raise
+        yield from map(_make_last_packet, streams)
+
+
+def _make_last_packet(stream: av.VideoStream | av.AudioStream) -> "av.Packet[Any]":
+    """The empty packet that flushes the decoder."""
+    packet: av.Packet[Any] = av.Packet()
+    packet.stream, packet.time_base = stream, stream.time_base or Fraction(1)
+    return packet

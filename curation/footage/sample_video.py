@@ -67,6 +67,8 @@ def sound_blocks(
     joined: bool = False,
     rate: int = AUDIO_RATE,
     most_channels: Literal[1, 2] = 2,
+    *,
+    salvage: bool = False,
 ) -> Iterator[np.ndarray]:
     """Sound of ``[start_s, start_s + duration_s)`` in the container's clock, in blocks float32 ``[1 or 2, n]``.
 
@@ -74,23 +76,23 @@ def sound_blocks(
     There are ``rate`` samples a second. More than ``most_channels`` are mixed down, at the level of the source.
     If the track that players play is silent there, another one is taken.
     ``joined`` is that of the file's :class:`faceloom.curation.footage.video.Probe`.
-    Raises ``av.FFmpegError`` if the audio cannot be decoded.
+    Raises ``av.FFmpegError`` if the audio cannot be decoded; with ``salvage``, only if none of it can.
     """
-    with open_footage(path) as container:
+    with open_footage(path, salvage=salvage) as container:
         tracks = tracks_of(container)
         if not tracks:
             if container.streams.audio:
                 raise av.DecoderNotFoundError(0, "no decoder for its sound", path)
             return
-        track = tracks[_audible(path, len(tracks), start_s, duration_s, joined) if len(tracks) > 1 else 0]
+        track = tracks[_audible(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0]
         yield from padded_blocks(container, track, start_s, round(duration_s * rate), joined, rate, most_channels)
 
 
-def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool) -> int:
+def _audible(path: str, tracks: int, start_s: float, duration_s: float, joined: bool, salvage: bool) -> int:
     """The number of the first of the ``tracks`` that is more than faint in this time, or else of the loudest."""
     count, peaks = round(duration_s * AUDIO_RATE), [SILENCE] * tracks
     for number in range(tracks):
-        with open_footage(path) as container, suppress(av.FFmpegError):
+        with open_footage(path, salvage=salvage) as container, suppress(av.FFmpegError):
             for _, block in track_blocks(
                 container, tracks_of(container)[number], start_s, count, joined, AUDIO_RATE, 2
             ):

@@ -21,6 +21,9 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.footage._combing.repair import Combing
+from faceloom.curation.footage._damage.demuxing import PacketWatch
+from faceloom.curation.footage._damage.log import Lines, capture_log
+from faceloom.curation.footage._damage.packets import Packets
 from faceloom.curation.footage._sizes import Part, SizeWatch, Stored, fitted
 from faceloom.curation.footage.colours import HDR, RgbConverter
 from faceloom.curation.footage.containers import (
@@ -33,6 +36,7 @@ from faceloom.curation.footage.containers import (
     open_footage,
     packets_of,
 )
+from faceloom.curation.footage.fields import deinterlaced
 from faceloom.curation.footage.frame_skipping import SPARING_CODEC, chosen_pictures
 from faceloom.curation.footage.seeking import SAME_INSTANT_S, frames_from
 
@@ -143,6 +147,13 @@ class Probe:
     """What was found in the pictures. For its frames, it replaces the file's flags."""
     _lookout: Callable[[int, av.VideoFrame], None] | None = None
     """Gets each frame that a reader watches, with its number."""
+    _packets: Packets | None = None
+    """Only if the file is to be salvaged."""
+    _lend: Callable[[], Iterator[av.VideoFrame] | None] | None = None
+    """May give a reader the frames that it is to watch, because they are being decoded anyway."""
+
+    def _open(self) -> av.container.InputContainer:
+        return open_footage(self.path, salvage=self._packets is not None)
 
     @property
     def fps(self) -> float:
@@ -156,12 +167,15 @@ class Probe:
         return float(self.pts_s[-1] - self.pts_s[0])
 
 
-def probe(path: str) -> Probe:
+def probe(path: str, *, salvage: bool = False) -> Probe:
     """Read the container's tables and decode one frame.
 
     Raises a :class:`VideoError`, whose class says whether the file is missing, empty, without a video stream, truncated,
-    oversized or unreadable.
+    oversized or unreadable. With ``salvage``, a file may be truncated, and its readers go on behind damage.
     """
+    if salvage:
+        with capture_log(av.logging.ERROR) as log, _opened(path, salvage=True) as container:
+            return _probe(container, path, log)
     with _opened(path) as container:
         return _probe(container, path)
 
@@ -190,7 +204,7 @@ def skim(path: str) -> tuple[int, int, np.ndarray]:
 
 
 @contextmanager
-def _opened(path: str, *, decode: bool = True) -> Iterator[av.container.InputContainer]:
+def _opened(path: str, *, decode: bool = True, salvage: bool = False) -> Iterator[av.container.InputContainer]:
     """The container in ``path``. Errors of FFmpeg become a :class:`VideoError`, also those in the block."""
     file = Path(path)
     try:
@@ -210,7 +224,7 @@ def _opened(path: str, *, decode: bool = True) -> Iterator[av.container.InputCon
     if status.st_size == 0:
         raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
     try:
-        container = open_footage(path, decode=decode)
+        container = open_footage(path, decode=decode, salvage=salvage)
     except av.ArgumentError:
         raise UnreadableVideoError(
             f"{path} is not a video file but a playlist, a picture or raw data; re-encode or remove it"
@@ -237,8 +251,10 @@ class _Packet:
     is_discard: bool
 
 
-def _probe(container: av.container.InputContainer, path: str) -> Probe:
+def _probe(container: av.container.InputContainer, path: str, log: Lines | None = None) -> Probe:
+    """With FFmpeg's ``log``, damage is noted instead of refused."""
     stream, promised = _moving(container, path)
+    damage = None if log is None else PacketWatch(container, stream, log)
     packets: list[_Packet] = []
     first: av.VideoFrame | None = None
     reason = "there is none"
@@ -246,7 +262,9 @@ def _probe(container: av.container.InputContainer, path: str) -> Probe:
     for recording, packet in _recorded(container, stream):
         joined = joined or recording.shift != 0
         # If a file is cut off inside a packet, that packet is still there, but short.
-        if packet.size and not (promised and packet.is_corrupt):
+        if packet.size and (damage or not (promised and packet.is_corrupt)):
+            if damage:
+                damage.add(packet)
             if packet.is_keyframe:
                 watch.add(len(packets), packet)
                 if packets and "matroska" in container.format.name:
@@ -258,7 +276,8 @@ def _probe(container: av.container.InputContainer, path: str) -> Probe:
                 first = next(iter(decoder.decode(packet)), None)
             except av.FFmpegError as error:
                 reason = error.strerror or type(error).__name__
-    _refuse_incomplete(container, path, packets, promised)
+    if not damage or first is None:
+        _refuse_incomplete(container, path, packets, promised)
     if first is None:
         raise UnreadableVideoError(
             f"{path}: no frame of its video stream can be decoded ({reason}); re-encode or remove it"
@@ -266,11 +285,15 @@ def _probe(container: av.container.InputContainer, path: str) -> Probe:
     # Frames before the start of an edit list are in the file only because others refer to them. They are not shown.
     # Nor are those before the first that can be decoded, where a broadcast was not recorded from its start.
     begin = None if container.format.name == "avi" else first.pts
+    if damage and begin is not None:
+        begin = damage.find_begin(begin)
     shown = [
         packet
         for packet in packets
         if not packet.is_discard and (begin is None or packet.pts is None or packet.pts >= begin)
     ]
+    if damage and damage.has_lost_times:
+        shown = [packet for packet in shown if packet.pts is not None]
     if first.interlaced_frame and stream.codec_context.name == "h264":
         shown = _without_second_fields(shown, stream)
     pts_s, timed = _times(shown, stream, container.format.name)
@@ -284,6 +307,7 @@ def _probe(container: av.container.InputContainer, path: str) -> Probe:
             sizes[start] = size
     parts = tuple(_part(path, start, sizes[start], rotation) for start in sorted(sizes))
     width, height = _commonest_size(parts, len(pts_s))
+    incomplete = _count_stored(container, packets) < promised
     return Probe(
         path=path,
         width=width,
@@ -299,6 +323,9 @@ def _probe(container: av.container.InputContainer, path: str) -> Probe:
         hdr=HDR.get(first.color_trc),
         joined=joined or (len(parts) > 1 and not watch.seekable),
         parts=parts,
+        _packets=damage.finish(pts_s, timed=timed, interlaced=first.interlaced_frame, incomplete=incomplete)
+        if damage
+        else None,
     )
 
 
@@ -349,13 +376,16 @@ def _moving(container: av.container.InputContainer, path: str) -> tuple[av.Video
     return stream, promised
 
 
+def _count_stored(container: av.container.InputContainer, packets: list[_Packet]) -> int:
+    if container.format.name == "avi" and packets:
+        return (packets[-1].dts or 0) + 1  # a frame that the recorder dropped is counted, but has no packet
+    return len(packets)
+
+
 def _refuse_incomplete(
     container: av.container.InputContainer, path: str, packets: list[_Packet], promised: int
 ) -> None:
-    stored = len(packets)
-    if container.format.name == "avi" and packets:
-        stored = (packets[-1].dts or 0) + 1  # a frame that the recorder dropped is counted, but has no packet
-    if stored < promised:
+    if (stored := _count_stored(container, packets)) < promised:
         raise TruncatedVideoError(
             f"{path} is cut short: it has {stored} of the {promised} frames in its table; download it again"
         )
@@ -483,7 +513,11 @@ class FrameReader:
         keeps = self._can_keep(len(repeats.keys() | self._kept.keys()))
         every = [*range(int(indices[0]), int(indices[-1]) + 1)]
         width, height = size[::-1] if self._probe.rotation_deg % 180 else size
-        for index, frame in self._decoded(every, {*every} - repeats.keys()):
+        optional, lend = {*every} - repeats.keys(), self._probe._lend
+        lent = lend() if lend and not (self._probe._combing or self._probe.interlaced) else None
+        for index, frame in (
+            self._chosen(deinterlaced(lent), every, optional) if lent else self._decoded(every, optional)
+        ):
             if self._probe._lookout is not None:
                 self._probe._lookout(index, frame)
             small = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
@@ -565,7 +599,7 @@ class FrameReader:
 
     def _sparingly(self, wanted: list[int]) -> Iterator[av.VideoFrame]:
         """The frames at ``wanted``, at most up to the first that is not as expected. Few others are decoded."""
-        with open_footage(self._probe.path) as container:
+        with self._probe._open() as container:
             stream = _pictures(container)
             assert stream is not None
             assert stream.time_base is not None
@@ -578,14 +612,14 @@ class FrameReader:
         """As :meth:`_decoded`. Where a frame is not there, the next one may take its place."""
         begin = wanted[0] - self._probe.interlaced  # an interlaced frame is completed from the ones around it
         if self._probe.timed and begin > 0 and not self._probe.joined:
-            with open_footage(self._probe.path) as container:
+            with self._probe._open() as container:
                 stream = _pictures(container)
                 assert stream is not None
                 decoded = frames_from(container, stream, self._probe.pts_s, begin, as_stored=as_stored)
                 if decoded is not None:
                     yield from self._chosen(decoded, wanted, optional)
                     return
-        with open_footage(self._probe.path) as container:
+        with self._probe._open() as container:
             stream = _pictures(container)
             assert stream is not None
             yield from self._chosen(frames_of(container, stream, as_stored=as_stored), wanted, optional)

@@ -21,6 +21,7 @@ def _words_of(
 _WORDS: dict[str, tuple[str, str]] = {
     "duplicate": ("an earlier clip has the same bytes", ""),
     "audio_only": ("is an audio file, without pictures", ""),
+    "damaged": ("the file is damaged or cut off here; download or copy it again", ""),
     "too_short": ("lasts {}", "s"),
     "too_few_frames": ("the source is too slow: {} of the frames are repeats", "%"),
     "crowd": ("shows {} people at once", ""),

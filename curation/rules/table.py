@@ -117,6 +117,7 @@ each angle also has a rule of its own."""
 RULES: tuple[Rule, ...] = (
     Rule("duplicate", "probe", statistic("duplicate"), constant(0), at_most=True),
     Rule("audio_only", "probe", statistic("audio_only"), constant(0), at_most=True),
+    Rule("damaged", "probe", statistic("damaged"), constant(0), at_most=True),
     Rule("too_short", "probe", statistic("duration_s"), _LEAST_S),
     Rule("too_few_frames", "probe", statistic("repeated_share"), setting("video.max_repeated_share"), at_most=True),
     Rule("crowd", "census", statistic("people"), setting("character.max_people"), at_most=True),

@@ -25,6 +25,7 @@ LEAST_S = 32 / 12  # 33 frames at 12 fps
 GOOD = {
     "duplicate": 0.0,
     "audio_only": 0.0,
+    "damaged": 0.0,
     "width_px": 1280.0,
     "height_px": 720.0,
     "source_fps": 25.0,
@@ -112,6 +113,7 @@ STILL = {
 TABLE = [
     ("duplicate", {"duplicate": 0.0}, {"duplicate": 1.0}, 1, 0),
     ("audio_only", {"audio_only": 0.0}, {"audio_only": 1.0}, 1, 0),
+    ("damaged", {"damaged": 0.0}, {"damaged": 1.0}, 1, 0),
     ("too_short", {"duration_s": LEAST_S}, {"duration_s": 2.6}, 2.6, LEAST_S),
     ("too_few_frames", {"repeated_share": 0.3}, {"repeated_share": 0.31}, 0.31, 0.3),
     ("crowd", {"people": 9.0}, {"people": 10.0}, 10.0, 9),

@@ -1,0 +1,157 @@
+"""The damage that only decoding shows: errors, flagged frames, the decoder's log, and frames that do not come out."""
+
+import re
+from collections import deque
+from collections.abc import Generator, Iterator
+from contextlib import suppress
+from itertools import chain, islice, takewhile
+from typing import Any
+
+import av
+import numpy as np
+
+from faceloom.curation.footage._damage.log import capture_log
+from faceloom.curation.footage._damage.packets import Span
+from faceloom.curation.footage.containers import (
+    DECODER_OPTIONS,
+    _decoder,
+    _Decoding,
+    _make_last_packet,
+    _pictures,
+    packets_of,
+)
+from faceloom.curation.footage.seeking import _LEADS_S, SAME_INSTANT_S, settling_s
+from faceloom.curation.footage.video import Probe
+
+# Whole files cause errors too, about metadata and the quirks of cameras. So only these lines count.
+_DAMAGE = re.compile(
+    "concealing|error while decoding|decode_slice_header|no frame!|invalid NAL unit|undecodable NALU|error parsing NAL"
+    "|could not find ref|outside the valid range|CABAC_MAX_BIN|two slices|mismatching checksum|CRC mismatch|damaged"
+    "|error (dc|count|y=)",
+    re.IGNORECASE,
+)
+_DOUBT = re.compile("mmco|co located|reference (picture|frames)", re.IGNORECASE)
+"""Also logged where decoding begins in an open group. So these count only if frames are missing nearby."""
+_NEARBY = 16  # packets
+
+
+class Inspection:
+    """Decodes the frames ``first`` to ``last`` of a file that was ``probed`` to be salvaged, once, from their key frame on.
+
+    The result is the same whether or not somebody borrows the frames on the way.
+    """
+
+    def __init__(self, probed: Probe, first: int, last: int) -> None:
+        assert probed._packets is not None
+        self._probed, self._packets = probed, probed._packets
+        frames, keys, margin = self._packets.frames, np.flatnonzero(self._packets.keys), self._packets.margin
+        earlier = keys[frames[keys] <= max(0, first - margin)] if probed.timed else keys[:1]
+        self._start = int(earlier[-1]) if len(earlier) else 0
+        # One more, because a broken packet also costs the one before.
+        self._stop = min(len(frames), int(np.flatnonzero(frames <= last + margin).max(initial=0)) + 2)
+        self._broken: set[int] = set()
+        self._false_keys: set[int] = set()
+        self._frames, self._is_lent = self._decode(), False
+
+    @property
+    def has_found(self) -> bool:
+        """Whether it has met damage so far."""
+        return bool(self._broken)
+
+    def lend_frames(self) -> Iterator[av.VideoFrame] | None:
+        """The frames, until damage is found. Only the first caller gets them."""
+        was_lent, self._is_lent = self._is_lent, True
+        return None if was_lent else takewhile(lambda _: not self._broken, self._frames)
+
+    def finish(self) -> list[Span]:
+        """Decode the rest. Returns all damaged times of the file that are known then."""
+        self._is_lent = True
+        deque(self._frames, maxlen=0)
+        return self._packets.find_spans(self._broken, self._false_keys)
+
+    def _decode(self) -> Iterator[av.VideoFrame]:
+        probed = self._probed
+        if self._start and probed.timed and not probed.joined:
+            with probed._open() as container:
+                if (packets := self._seek(container)) and (yield from self._check(container, packets, self._start)):
+                    return
+        with probed._open() as container:
+            yield from self._check(container, _read_packets(container), 0)
+
+    def _seek(self, container: av.container.InputContainer) -> Iterator["av.Packet[Any]"] | None:
+        """The packets from the key frame on; None if no seek finds it."""
+        stream = _pictures(container)
+        assert stream is not None
+        tick_s = float(stream.time_base or 1)
+        tick = round(self._packets.times_s[self._start] / tick_s)
+        for lead_s in _LEADS_S:
+            with suppress(av.FFmpegError):
+                container.seek(tick - round((lead_s + settling_s(container)) / tick_s), stream=stream)
+                packets = _read_packets(container)
+                for packet in takewhile(lambda each: each.dts is None or each.dts <= tick, packets):
+                    if packet.pts == tick and packet.is_keyframe:
+                        return chain([packet], packets)
+        return None
+
+    def _check(
+        self, container: av.container.InputContainer, packets: Iterator["av.Packet[Any]"], begin: int
+    ) -> Generator[av.VideoFrame, None, bool]:
+        """The frames of ``packets``, from number ``begin`` on. Returns False, without any, if that is no real key frame."""
+        stream, known, timed = _pictures(container), self._packets, self._probed.timed
+        assert stream is not None
+        decoder = _decoder(stream)
+        decoder.options = DECODER_OPTIONS | {"err_detect": "crccheck"}  # stricter checks refuse whole files
+        decode, end = _Decoding(decoder), _make_last_packet(stream)
+        awaited = {int(known.frames[number]): number for number in reversed(range(self._start, self._stop))}
+        awaited.pop(-1, None)
+        given = 0
+        for number, packet in enumerate(chain(islice(packets, self._stop - begin), [end]), begin):
+            for frame in self._check_packet(decode, packet, min(number, self._stop - 1)):
+                index = given
+                if timed:
+                    index = -1 if frame.time is None else int(known.pts_s.searchsorted(frame.time - SAME_INSTANT_S))
+                own = awaited.pop(index, None)
+                if own is not None and self._counts(own):
+                    if begin and not (given or frame.key_frame or self._broken or known.frames[begin] < 0):
+                        return False
+                    if frame.is_corrupt:
+                        self._broken.add(own)
+                    if timed and known.keys[own] and not frame.key_frame:  # intra refresh
+                        self._false_keys.add(own)
+                elif begin and not given:
+                    continue
+                given += 1
+                yield frame
+        if begin and not (given or self._broken):
+            return False
+        if timed and decoder.name in ("h264", "hevc"):  # other codecs have packets that show nothing
+            self._broken.update(filter(self._counts, awaited.values()))
+        return True
+
+    def _check_packet(self, decode: _Decoding, packet: "av.Packet[Any]", number: int) -> list[av.VideoFrame]:
+        with capture_log(av.logging.INFO) as lines:
+            try:
+                frames: list[av.VideoFrame] | None = [*decode(packet)]
+            except MemoryError:
+                raise
+            except av.FFmpegError:
+                frames = None
+        if (lines or frames is None) and self._counts(number):
+            text, gaps = "".join(line for _, _, line in lines), self._packets.before_gaps
+            if frames is None or _DAMAGE.search(text):
+                self._broken.add(number)
+            if frames is None and not self._probed.timed:  # frames are counted, so all later ones would come too early
+                self._false_keys.update(np.flatnonzero(self._packets.keys[number:]) + number)
+            if _DOUBT.search(text):
+                self._broken.update(gaps[(number - _NEARBY <= gaps) & (gaps <= number)].tolist())
+        return frames or []
+
+    def _counts(self, number: int) -> bool:
+        """Whether a packet needs nothing in front of the key frame at which the inspection begins."""
+        return bool(number >= self._start and self._packets.times_s[number] >= self._packets.times_s[self._start])
+
+
+def _read_packets(container: av.container.InputContainer) -> Iterator["av.Packet[Any]"]:
+    stream = _pictures(container)
+    assert stream is not None
+    return (packet for packet in packets_of(container, stream) if packet.size)
