@@ -1,6 +1,7 @@
 """Small videos, ways to damage them, and what plain FFmpeg makes of them."""
 
 import zlib
+from collections.abc import Sequence
 from fractions import Fraction
 from pathlib import Path
 
@@ -15,11 +16,19 @@ RATE = 48_000
 CLICKS_S = (0.5, 1.5, 2.5, 3.5)
 
 
-def write_film(path: Path, codec: str, *, open_groups: bool = False, options: dict[str, str] | None = None) -> Path:
+def write_film(
+    path: Path,
+    codec: str,
+    *,
+    open_groups: bool = False,
+    shape: str = "",
+    options: dict[str, str] | None = None,
+    ticks: Sequence[int] = range(FRAMES),
+) -> Path:
     """4 s of a moving texture with B-frames, a key frame every :data:`GROUP` frames, and clicks at :data:`CLICKS_S`."""
     rng = np.random.default_rng(0)
     texture = rng.integers(0, 220, (24, 90, 3)).repeat(4, 0).repeat(4, 1)
-    shape = f"keyint={GROUP}:min-keyint={GROUP}:scenecut=0:bframes=3:b-adapt=0:open-gop={int(open_groups)}"
+    shape = f"keyint={GROUP}:min-keyint={GROUP}:scenecut=0:bframes=3:b-adapt=0:open-gop={int(open_groups)}{shape}"
     settings = {
         "libx264": {"preset": "veryfast", "x264-params": shape},
         "libx265": {"preset": "ultrafast", "crf": "30", "x265-params": f"{shape}:log-level=none:pools=none"},
@@ -28,13 +37,16 @@ def write_film(path: Path, codec: str, *, open_groups: bool = False, options: di
     for time_s in CLICKS_S:
         sound[0, round(time_s * RATE) :][:8] = 0.9
     with av.open(str(path), "w", options={"fflags": "+bitexact", **(options or {})}) as out:
-        video, audio = out.add_stream(codec, FPS, settings), out.add_stream("aac", RATE, layout="mono")
+        video, audio = (
+            out.add_stream(codec, FPS, settings),
+            out.add_stream("mp2" if path.suffix == ".mpg" else "aac", RATE, layout="mono"),
+        )
         assert isinstance(video, av.VideoStream)
         video.width, video.height, video.thread_count, audio.bit_rate = 128, 96, 1, 32_000
         for number, heard in enumerate(np.split(sound, FRAMES, axis=1)):
             pixels = texture[:, 2 * number :][:, :128] + rng.integers(0, 35, (96, 128, 1))
             frame = av.VideoFrame.from_ndarray(pixels.astype(np.uint8))
-            frame.pts, frame.time_base = number, Fraction(1, FPS)
+            frame.pts, frame.time_base = ticks[number], Fraction(1, FPS)
             block = av.AudioFrame.from_ndarray(heard, "fltp", "mono")
             block.sample_rate, block.pts = RATE, number * RATE // FPS
             out.mux([*video.encode(frame), *audio.encode(block)])

@@ -126,6 +126,12 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("census", "analysis_fps", "repeated_share"),
     ),
     Effect(
+        ("video.salvage", "video.decomb"),
+        "measurement",
+        "decides which frames are read, and how",
+        stale=_measured_from("census", "damaged", "combed_share"),
+    ),
+    Effect(
         ("video.max_fps",),
         "measurement",
         "decides which frames are analysed in clips shorter than 49 frames",
@@ -227,6 +233,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
     Effect(("export.frames", "export.fps"), "measurement", "decides how long windows are", _measured_from("window")),
+    Effect(("listing",), "sample", "decides which files are footage"),
     Effect(("beside",), "sample", "decides whether files beside a video give its caption, licence and address"),
     Effect(("export.video",), "sample", "decides how exported clips are compressed"),
     Effect(
