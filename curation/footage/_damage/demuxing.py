@@ -10,10 +10,9 @@ import numpy as np
 
 from faceloom.curation.footage._composite.assembled import read_gaps
 from faceloom.curation.footage._damage.log import Lines
-from faceloom.curation.footage._damage.packets import Packets
+from faceloom.curation.footage._damage.packets import USUALLY_REORDERED, Packets
 
 _OPENING = 64  # packets that FFmpeg may read while it opens a file
-_USUALLY_REORDERED = 4
 _ZEROS = bytes(16)
 _SYNC, _TS_BYTES = 0x47, 188
 _TS_FORMS = ((188, 0), (192, 4), (204, 0))
@@ -79,7 +78,7 @@ class PacketWatch:
             times_s = np.nan_to_num(stated_s[np.maximum.accumulate(np.where(np.isnan(stated_s), 0, numbers))])
             keys &= np.isin(stated_s, pts_s) | (stated_s < pts_s[0])  # not the second field of a frame
         # An interlaced frame is completed from its neighbours. Without times, the order of the frames is a guess.
-        margin = int(interlaced) + (0 if timed else _USUALLY_REORDERED)
+        margin = int(interlaced) + (0 if timed else USUALLY_REORDERED)
         packets = Packets(pts_s, times_s, keys, margin, [after_s for _, after_s in read_gaps(self._container)])
         broken = self._broken | {*self._blame_flags(packets)}
         if len(self._zeroed) < len(keys) / 2:  # else it is a habit of the encoder
@@ -122,7 +121,7 @@ class PacketWatch:
         if number >= len(self._keys) or not self._keys[number]:
             return False
         start, stop = self._positions[number - 1 : number + 1]
-        if not 0 < stop - start < _MOST_BYTES or np.any(abs(packets.before_gaps - number) <= _USUALLY_REORDERED):
+        if not 0 < stop - start < _MOST_BYTES or np.any(abs(packets.before_gaps - number) <= USUALLY_REORDERED):
             return False
         data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * _TS_BYTES, offset=start)
         for size, lead in _TS_FORMS:

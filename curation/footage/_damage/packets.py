@@ -12,7 +12,7 @@ from faceloom.curation.footage.seeking import SAME_INSTANT_S
 Span = tuple[float, float]
 """``[start, stop)`` in seconds, on the file's clock."""
 
-_MOST_REORDERED = 16
+USUALLY_REORDERED, _MOST_REORDERED = 4, 16  # frames
 _HOLE_S, _HOLE_STEPS, _EVEN_SHARE = 0.25, 3, 0.95
 
 
@@ -76,7 +76,8 @@ class Packets:
         edges = np.unique([0, *holes, *np.flatnonzero(np.diff(bad)) + 1, len(bad)]).tolist()
         for start, stop in pairwise(edges):
             # A few whole frames are shown among the damaged ones that are decoded after them.
-            if bad[start] or (start and stop - start <= _MOST_REORDERED and not is_entry[start - self.margin]):
+            few = USUALLY_REORDERED if is_entry[max(0, start - self.margin)] else _MOST_REORDERED
+            if bad[start] or (start and stop - start <= few):
                 continue
             spans.append((since_s, float(self.pts_s[start])))
             since_s = min([float(self.pts_s[stop - 1]) + self.step_s, *self.pts_s[stop : stop + 1].tolist()])

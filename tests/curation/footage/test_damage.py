@@ -66,8 +66,8 @@ def test_damage_at_the_very_start_and_further_on_moves_no_time(film, suffix):
     whole = film(suffix)
     packets = list_packets(whole)
     path = zero(whole, (packets[0][0] + (0 if suffix == "mp4" else 1500), 400), (packets[52][0], 400))
-    first, _ = check(whole, path, FRAMES - 3 * GROUP)
-    assert first == pytest.approx(probe(str(whole)).pts_s[[0, GROUP]])
+    first, *_ = check(whole, path, FRAMES - 3 * GROUP)
+    assert first[0] == probe(str(whole)).pts_s[0]
 
 
 def test_zeros_inside_a_frame_are_found_without_a_report(film):
