@@ -174,7 +174,7 @@ class _Sources:
     def __init__(self, config: StorageConfig) -> None:
         self._config = config
         self._last: LocalSource | None = None
-        self._probed: tuple[_Version, Probe] | None = None
+        self._probed: tuple[tuple[_Version, bool], Probe] | None = None
         self._audio: LocalSource | None = None
         self._paired: tuple[Probe, object, Probe] | None = None
         self.judged_audio: str | None = None
@@ -192,13 +192,13 @@ class _Sources:
         self._last = LocalSource(clip, self._config)
         return self._last
 
-    def probe(self, path: str) -> Probe:
+    def probe(self, path: str, salvage: bool = False) -> Probe:
         """As :func:`faceloom.curation.footage.video.probe`, which reads the whole file."""
         version = _version(path)
         if version is None:
             return probe(path)  # names the cause
-        if self._probed is None or self._probed[0] != version:
-            self._probed = version, probe(path)
+        if self._probed is None or self._probed[0] != (version, salvage):
+            self._probed = (version, salvage), probe(path, salvage=salvage)
         return self._probed[1]
 
     def with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> Probe:

@@ -75,7 +75,7 @@ class Judged:
                 of_video, _, sources.judged_audio = then.partition("+")
                 if now != of_video:
                     raise SourceChangedError(f"{refusal}: it has other bytes; {RESTORE}")
-            probed = sources.probe(path)
+            probed = sources.probe(path, self.salvage)
             if not then and self.traces and not self.traces.match(probed):
                 raise SourceChangedError(f"{refusal}: it has other pictures; {RESTORE}")
             return probed

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow
-from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _Sources
 from faceloom.curation.footage._combing.repair import Combing
 from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
@@ -24,17 +24,11 @@ class UnfitError(Exception):
     """Nothing is wrong with the clip, but a trainer cannot use it. The message says why."""
 
 
-class SourceChangedError(Exception):
-    """The source is not the file that was curated."""
-
-
 def with_audio(sources: _Sources, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
     """``probed`` with the audio file that had ``size`` bytes when it was curated."""
     probed = sources.with_audio(clip, probed, clock)
     if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
-        raise SourceChangedError(
-            f"{clip.audio_path} is not the audio that was curated; restore that file, or curate this one"
-        )
+        raise SourceChangedError(f"{clip.audio_path} is not the audio that was curated; {RESTORE}")
     return probed
 
 
@@ -91,9 +85,7 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     ends = [int(np.abs(probed.pts_s - time).argmin()) for time in (times[0], times[-1])]
     same = tuple(meta["source_wh"]) in _sizes_of(probed)
     if not same or np.abs(probed.pts_s[ends] - times[[0, -1]]).max() > _MOVED_S:
-        raise SourceChangedError(
-            f"{probed.path} is not the file that was curated: it has other frames; restore that file, or curate this one"
-        )
+        raise SourceChangedError(f"{probed.path} is not the file that was curated: it has other frames; {RESTORE}")
     if "last_pts_s" in meta:
         ends[1] = int(np.searchsorted(probed.pts_s, meta["last_pts_s"] + _MOVED_S)) - 1
     shown = ends[0] + sample_indices(probed.pts_s[ends[0] : ends[1] + 1], fps)

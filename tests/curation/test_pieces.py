@@ -117,7 +117,7 @@ def test_what_is_short_broken_too_long_or_a_copy_stays_one_clip(footage):
 
 
 def test_a_clip_past_the_longest_fails_before_a_frame_is_read(monkeypatch):
-    monkeypatch.setattr(fetch, "probe", lambda _: probed(np.arange(13 * 3600.0)))
+    monkeypatch.setattr(fetch, "probe", lambda _, salvage: probed(np.arange(13 * 3600.0)))
     worker = object.__new__(workers.FaceWork)
     worker._config = SETTINGS
     ((decision, _),) = worker.decide(Clip("test", "a", "a.mp4"))
