@@ -40,7 +40,7 @@ class _Name:
     @classmethod
     def of(cls, path: str) -> "_Name":
         folder, _, name = unicodedata.normalize("NFC", path).rpartition("/")
-        stem = base = name.rpartition(".")[0].casefold()
+        stem = base = (name.rpartition(".")[0] if "." in name else name).casefold()
         format_, role = UNMERGED.search(stem), None
         if format_:
             base = stem[: format_.start()]

@@ -16,3 +16,7 @@ class ListingConfig(Section):
 
 PLAIN = ListingConfig()
 """Only files with the name of a video."""
+ASK_FOR_SHAPES = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
+ASK_FOR_FRAMES = (
+    "if they are frames, add their rate: --set listing.frames_fps=25 (for `faceloom ingest`: --frames-fps 25)"
+)

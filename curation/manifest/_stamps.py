@@ -1,28 +1,39 @@
 """What a listing says of a source: enough to know that it has not changed, without reading it."""
 
-import hashlib
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Stamp, current_survey
+from faceloom.storage._archives.names import split_member
+
+__all__ = ["MISSING", "STAMP", "UNKNOWN", "read_stamps"]
+
 STAMP = np.dtype([("size", "<i8"), ("version", "<u8")])
 """``size`` is the bytes that a worker gets, :data:`MISSING` or :data:`UNKNOWN`. ``version`` is a hash of size and time, ETag
 or a member's checksum. It does not depend on the name, and is 0 if the storage does not say."""
-MISSING, UNKNOWN = -1, -2
+_AT_ONCE = 65_536
 
 
 def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
-    """The :data:`STAMP` of each of the ``paths`` of a manifest."""
-    return np.fromiter(map(_stamp_file, paths), STAMP)
+    """The :data:`STAMP` of each of the ``paths`` of a manifest. A playlist and frames have a version, but no size."""
+    return np.fromiter(_stamp_each(iter(paths)), STAMP)
 
 
-def _stamp_file(path: str) -> tuple[int, int]:
-    try:
-        status = Path(path).stat()
-    except OSError:
-        return UNKNOWN if "://" in path else MISSING, 0
-    digest = hashlib.blake2b(f"{status.st_size} {status.st_mtime_ns}".encode(), digest_size=8).digest()
-    return status.st_size, int.from_bytes(digest)
+def _stamp_each(paths: Iterator[str]) -> Iterator[Stamp]:
+    survey = current_survey()
+    while group := list(islice(paths, _AT_ONCE)):
+        survey.open_archives(dict.fromkeys(inside[0] for inside in map(split_member, group) if inside))
+        stamps = {}
+        for path in dict.fromkeys(group):
+            if is_composite(path):
+                from faceloom.curation.manifest._finding.composites import stamp_composite  # loads FFmpeg
+
+                stamps[path] = stamp_composite(survey, path)
+            else:
+                stamps[path] = survey.stamp(path)
+        yield from map(stamps.__getitem__, group)

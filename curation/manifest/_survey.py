@@ -1,11 +1,252 @@
-"""What one command has seen of the footage's folders, so that none is listed twice."""
+"""What one command has seen of the footage's folders, so that none is listed twice. Paths are text, as in a manifest."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+import hashlib
+import os
+import re
+from array import array
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from faceloom.curation.manifest._finding.answers import Answers
+from faceloom.curation.manifest._listing import PLAIN
+from faceloom.errors import UserError
+from faceloom.host._counting import counting
+from faceloom.shards._format.versions import etag_of
+from faceloom.storage._archives.index import read_index
+from faceloom.storage._archives.names import name_part, split_member
+from faceloom.storage.location import _is_url, location
+from faceloom.storage.transfers import _walk, listing
+
+if TYPE_CHECKING:
+    from faceloom.curation.manifest._finding.contents import Contents
+
+Stamp = tuple[int, int]
+"""A file's size in bytes, or one of the two numbers below; and its version, or 0."""
+MISSING, UNKNOWN = -1, -2
+_TIMES = ("LastModified", "last_modified", "updated", "mtime", "created")
+_WIDER = {16: 16_000, 256: 256_000, 4096: 4_096_000}
+"""After so many folders below one, up to so many files are listed at once. On S3 that takes as many requests again."""
+_NOT_AS_LISTED = re.compile(r"[^:]/\.{0,2}/|[?#]")
+
+
+@dataclass(slots=True)
+class Folder:
+    """The sorted ``names`` of a folder's files, two numbers of ``stamps`` for each, and the names of its ``folders``.
+
+    A local folder has only ``names``, of both kinds.
+    """
+
+    names: list[str] = field(default_factory=list)
+    stamps: "array[int]" = field(default_factory=lambda: array("q"))
+    folders: list[str] = field(default_factory=list)
+
+    def sort(self) -> None:
+        """Put the files in order."""
+        order = sorted(range(len(self.names)), key=self.names.__getitem__)
+        self.names = [self.names[at] for at in order]
+        self.stamps = array("q", (self.stamps[2 * at + half] for at in order for half in (0, 1)))
+
+
+class Survey:
+    """Listings of folders and archives. ``dataset`` keeps the ``answers`` for a later build."""
+
+    def __init__(self, dataset: Path | None = None) -> None:
+        self.answers = Answers(dataset)
+        self.listing = PLAIN
+        """What the adapters list."""
+        self.may_hold_more = False
+        """Whether ``listing.all_shapes`` might have found more."""
+        self.contents: dict[object, Contents] = {}
+        self.playlists: dict[str, Stamp] = {}
+        self.problems: dict[str, list[tuple[str, str]]] = {}
+        """For each opened archive, the members that cannot be read, with the reasons. The name "" is the archive."""
+        self._folders: dict[str, Folder | None] = {}
+        self._walked: set[str] = set()
+        self._listed_below: Counter[str] = Counter()
+
+    def walk(self, root: str) -> Iterator[tuple[str, list[str]]]:
+        """``root`` and each folder below it, with its files. It is remote or in an archive. Raises ``OSError``."""
+        if inside := split_member(root):
+            self.open_archives([inside[0]])
+        elif self._walked.isdisjoint(_climb(root)):
+            self._add_tree(root, _list_tree(root))
+        waiting = [root]
+        while waiting:
+            if folder := self._folders.get(path := waiting.pop()):
+                waiting += (f"{path}/{name}" for name in sorted(folder.folders, reverse=True))
+                yield path, folder.names
+
+    def open_archives(self, archives: Iterable[str]) -> None:
+        """List the members of those that are not known yet."""
+        new = {archive: self._version_parts(archive) for archive in archives if archive not in self.problems}
+        for archive, answer in self.answers.ask(_list_members, new, "archive") if new else ():
+            if isinstance(answer, OSError):
+                self.problems[archive] = [("", f"cannot be read ({answer.strerror or answer})")]
+            else:
+                files, self.problems[archive] = answer
+                self._add_tree(f"{archive}!", files)
+
+    def list_folder(self, path: str) -> Folder | None:
+        """None if the folder cannot be listed. One that does not exist is empty."""
+        if path not in self._folders:
+            if inside := split_member(path):
+                self.open_archives([inside[0]])
+            elif self._walked.isdisjoint(_climb(path)):
+                self._folders[path] = _list_folder(path)
+                if path.startswith(("s3://", "s3a://")):
+                    self._widen(path)
+        return self._folders[path] if path in self._folders else Folder()
+
+    def stamp(self, path: str) -> Stamp:
+        """The stamp of a file or a member. A remote one comes from the listing of its folder."""
+        if not _is_url(path):
+            return _stamp_local(path)
+        above, _, name = path.rpartition("/")
+        if (folder := self.list_folder(above)) is None:
+            return UNKNOWN, 0
+        at = bisect_left(folder.names, name)
+        if folder.names[at : at + 1] == [name]:
+            return folder.stamps[2 * at], folder.stamps[2 * at + 1]
+        if (inside := split_member(path)) and any(each in ("", inside[1]) for each, _ in self.problems[inside[0]]):
+            return MISSING if self.stamp(inside[0])[0] == MISSING else UNKNOWN, 0
+        return UNKNOWN if _NOT_AS_LISTED.search(path) else MISSING, 0
+
+    def version(self, path: str) -> str | None:
+        """A text that changes with the file, even if its date is set back; None if there is none."""
+        if _is_url(path):
+            return str(version) if (version := self.stamp(path)[1]) else None
+        try:
+            status = os.stat(path)  # noqa: PTH116 - a Path costs more than the call
+        except OSError:
+            return None
+        return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+
+    def _version_parts(self, archive: str) -> str | None:
+        versions: list[str] = []
+        part: str | None = archive
+        while part and (version := self.version(part)):
+            versions.append(version)
+            part = name_part(part, 1)
+        return " ".join(versions) or None
+
+    def _widen(self, listed: str) -> None:
+        """A list may name a million videos in a folder each, or three in a bucket of a billion files."""
+        above = list(_climb(listed))[1:]
+        self._listed_below.update(above)
+        if root := next((each for each in above if self._listed_below[each] in _WIDER), None):
+            with suppress(OSError, UserError):
+                self._add_tree(root, _list_tree(root), _WIDER[self._listed_below[root]])
+
+    def _add_tree(self, root: str, files: Iterator[tuple[str, Stamp]], most: int | None = None) -> None:
+        """Take all ``files`` below ``root``, unless they are more than ``most``."""
+        found: defaultdict[str, Folder] = defaultdict(Folder, {root: Folder()})
+        for path, stamp in islice(files, most):
+            above, _, name = f"{root}/{path}".rpartition("/")
+            if name:  # some tools store an empty object for a folder
+                found[above].names.append(name)
+                found[above].stamps.extend(stamp)
+        if most is not None and next(files, None):
+            return
+        linked = {root}
+        for path in list(found):
+            found[path].sort()
+            for each in _climb(path):
+                if each in linked:
+                    break
+                linked.add(each)
+                above, _, name = each.rpartition("/")
+                found[above].folders.append(name)
+        self._folders.update(found)
+        self._walked.add(root)
+
+
+_current: ContextVar[Survey | None] = ContextVar("survey", default=None)
+
+
+def current_survey() -> Survey:
+    """The survey of the surrounding :func:`surveying`, or else a new one."""
+    return _current.get() or Survey()
 
 
 @contextmanager
-def surveying(dataset: Path | None = None) -> Iterator[None]:
-    """Share all listings in the block."""
-    yield
+def surveying(dataset: Path | None = None) -> Iterator[Survey]:
+    """Share all listings in the block, and with a surrounding one. Later changes to the folders are not seen."""
+    token = _current.set(survey := _current.get() or Survey(dataset))
+    try:
+        yield survey
+    finally:
+        _current.reset(token)
+
+
+def hash_version(*values: object) -> int:
+    """63 bits that change with ``values``."""
+    return int.from_bytes(hashlib.blake2b(ascii(values).encode(), digest_size=8).digest()) >> 1
+
+
+def _climb(path: str) -> Iterator[str]:
+    """``path`` and the folders above it."""
+    while path and not path.endswith(":/"):
+        yield path
+        path = path.rpartition("/")[0]
+
+
+def _stamp_local(path: str) -> Stamp:
+    try:
+        status = os.stat(location(path) if "://" in path else path)  # noqa: PTH116 - a Path costs more than the call
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return MISSING, 0
+    except OSError:
+        return UNKNOWN, 0
+    return status.st_size, hash_version(status.st_size, status.st_mtime_ns)
+
+
+def _stamp_entry(entry: Mapping[str, Any]) -> Stamp:
+    size = entry.get("size", entry.get("Size"))
+    mark = etag_of(entry) or next((str(entry[name]) for name in _TIMES if entry.get(name)), None)
+    return UNKNOWN if size is None else int(size), hash_version(size, mark) if mark else 0
+
+
+def _list_tree(root: str) -> Iterator[tuple[str, Stamp]]:
+    remote: Any = location(f"{root}/")
+    above = remote.path.rstrip("/") + "/"
+    return ((key.removeprefix(above), _stamp_entry(entry)) for key, entry in counting(_walk(remote), None, "file"))
+
+
+def _list_folder(path: str) -> Folder | None:
+    if path.startswith(("http://", "https://")):  # a web server need not list its files
+        return None
+    folder = Folder()
+    try:
+        where = location(f"{path}/" if path else ".")
+        if not _is_url(path):
+            return Folder(sorted(os.listdir(where)))  # noqa: PTH208 - only names are needed
+        for entry in listing(where):
+            if entry["type"] == "directory":
+                folder.folders.append(entry["name"].rstrip("/").rpartition("/")[2])
+            else:
+                folder.names.append(entry["name"].rpartition("/")[2])
+                folder.stamps.extend(_stamp_entry(entry))
+    except FileNotFoundError:
+        pass
+    except (OSError, UserError, NotImplementedError):
+        return None
+    folder.sort()
+    return folder
+
+
+def _list_members(archive: str) -> tuple[list[tuple[str, Stamp]], list[tuple[str, str]]]:
+    index, files = read_index(archive), []
+    problems = [("", index.problem)] if index.problem else []
+    for name, size, version, problem in index.list_members():
+        if problem:
+            problems.append((name, problem))
+        else:
+            files.append((name, (size, hash_version(size, version))))
+    return files, problems

@@ -4,9 +4,10 @@ import hashlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from pathlib import Path
 from stat import S_ISREG
 
+from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.manifest._survey import current_survey
 from faceloom.host._counting import counting
 from faceloom.storage.location import _is_url, location
 
@@ -28,10 +29,13 @@ class Candidate:
 def file_size(path: str) -> int:
     """Size of a regular file in bytes; 0 if it is empty, not a file, or not accessible, since it can then be no duplicate.
 
-    Remote files count as 0: to compare them, all remote files of equal size would have to be downloaded.
+    Remote files count as 0: to compare them, all remote files of equal size would have to be downloaded. So do playlists,
+    whose text says nothing of their pictures.
     """
-    if _is_url(path):
+    if is_composite(path):
         return 0
+    if _is_url(path):
+        return 0 if "://" in path else max(current_survey().stamp(path)[0], 0)
     try:
         status = location(path).stat()
     except OSError:
@@ -79,10 +83,10 @@ def _groups(candidates: list[Candidate], digest: Callable[[str], bytes]) -> list
 
 
 def _head(path: str) -> bytes:
-    with Path(path).open("rb") as file:
+    with location(path).open("rb") as file:
         return hashlib.sha256(file.read(_HEAD_BYTES)).digest()
 
 
 def _sha256(path: str) -> bytes:
-    with Path(path).open("rb") as file:
+    with location(path).open("rb") as file:
         return hashlib.file_digest(file, "sha256").digest()

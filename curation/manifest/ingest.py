@@ -10,6 +10,7 @@ import shutil
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import IO, BinaryIO
@@ -17,6 +18,8 @@ from typing import IO, BinaryIO
 import numpy as np
 import pyarrow as pa
 
+from faceloom.curation.manifest._listing import ASK_FOR_FRAMES, ASK_FOR_SHAPES, ListingConfig
+from faceloom.curation.manifest._survey import surveying
 from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.curation.manifest.adapters.table import Dataset
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
@@ -77,6 +80,8 @@ def ingest(
     licence: str | None = None,
     exclusions: AnyPath | None = None,
     columns: Sequence[str] = (),
+    all_shapes: bool | None = None,
+    frames_fps: float | None = None,
 ) -> Report:
     """List the clips in ``root``, the folder of ``dataset``, and write the manifest ``out``, whole or not at all.
 
@@ -84,9 +89,36 @@ def ingest(
     of everything that was left out and the reason. Raises :class:`UserError` if ``root`` does not have the dataset's layout,
     if there is nothing to list, if a file cannot be written, or if one exists that Faceloom did not write. ``columns`` say
     what the columns of a list mean: ``HEADING=MEANING``.
+
+    With ``all_shapes``, archives, playlists and videos without a suffix are read too; by default only if nothing can be
+    listed without them. ``frames_fps`` is the rate at which folders of numbered frames are read.
     """
-    root, out = location(root), location(out)
     exclusions = None if exclusions is None else location(exclusions)
+    write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
+    with surveying() as survey:
+        survey.listing = ListingConfig(all_shapes=bool(all_shapes), frames_fps=frames_fps)
+        try:
+            return write()
+        except UserError:
+            if all_shapes is not None or not survey.may_hold_more or _is_pipe(location(root)):
+                raise
+        survey.listing = ListingConfig(all_shapes=True, frames_fps=frames_fps)
+        return write()
+
+
+def _is_pipe(path: Path) -> bool:
+    return not is_remote(path) and path.is_fifo()
+
+
+def _ingest(
+    dataset: Dataset,
+    root: Path,
+    out: Path,
+    name: str | None,
+    licence: str | None,
+    exclusions: Path | None,
+    columns: Sequence[str],
+) -> Report:
     tally = _Tally()
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():
@@ -111,7 +143,8 @@ def ingest(
                 _write(exclusions, "--exclusions", lambda: _copy(named, exclusions))
         if not spool.rows:
             where = f"no clip in {root}" if root.is_file() else f"no video below {root}"
-            raise UserError(f"{where} ({tally.seen()}); expected: {dataset.layout}")
+            remedies = [text for text in tally.notices if text.endswith((ASK_FOR_SHAPES, ASK_FOR_FRAMES))]
+            raise UserError(f"{where} ({tally.seen()}); {'; '.join(remedies) or f'expected: {dataset.layout}'}")
         equal = duplicates(spool.candidates())
         _write(out, "--out", lambda: write_batches(spool.batches(equal), out))
     return Report(

@@ -1,4 +1,4 @@
-"""Turns whatever was given as footage into a manifest: a video, a folder, a list of clips, or a manifest."""
+"""Turns whatever was given as footage into a manifest: a video, a folder, an archive, a list of clips, or a manifest."""
 
 import shutil
 import unicodedata
@@ -7,15 +7,19 @@ from dataclasses import replace
 from pathlib import Path
 
 from faceloom.curation.exports.plan import RECORD, ExportRecord
+from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._audio_files import audio_beside
+from faceloom.curation.manifest._finding.names import is_video
+from faceloom.curation.manifest._finding.unsuffixed import has_video_content
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.adapters.entries import Entry
 from faceloom.curation.manifest.adapters.folder import entries_of_tree
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST
-from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES, Tree, absolute, read_tree
+from faceloom.curation.manifest.adapters.tree import Tree, absolute, read_tree
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import read_bytes
+from faceloom.storage._archives.names import is_archive
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.transfers import download
@@ -34,9 +38,9 @@ def list_footage(
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
-    if not footage.is_file():
+    if not footage.is_file() or is_archive(footage.name):
         kind = _FOLDER
-    elif footage.suffix.lower() in VIDEO_SUFFIXES:
+    elif is_video(footage.name) or is_playlist(footage.name) or _is_unsuffixed_video(footage):
         kind = _VIDEO
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -48,7 +52,9 @@ def list_footage(
         kind = LIST
     if columns and kind is not LIST:
         raise UserError(f"--column is for a list of clips, and {footage} is not one; leave it out")
-    report = ingest(kind, footage, manifest, columns=columns)
+    report = ingest(
+        kind, footage, manifest, columns=columns, all_shapes=listing.all_shapes, frames_fps=listing.frames_fps
+    )
     return list(report.warning_lines())
 
 
@@ -68,6 +74,13 @@ def folder_entries(root: Path) -> Iterator[Entry]:
     tree = read_tree(root, annotation=lambda name: name == RECORD)
     exports = tuple(key.removesuffix(RECORD) for key in tree.annotations if key != RECORD and _is_ours(tree.path(key)))
     return entries_of_tree(replace(tree, videos=tuple(key for key in tree.videos if not key.startswith(exports))))
+
+
+def _is_unsuffixed_video(file: Path) -> bool:
+    try:
+        return not file.suffix and has_video_content(str(file))
+    except OSError:  # reading it as a list gives the message
+        return False
 
 
 def _is_ours(record: Path) -> bool:

@@ -11,7 +11,7 @@ from typer.core import TyperGroup
 
 from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ListColumns
-from faceloom.curation.manifest.adapters.table import DATASETS, FOLDER, LIST, Dataset
+from faceloom.curation.manifest.adapters.table import DATASETS, DEMO, FOLDER, LIST, PANDA70M, Dataset
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import local_path, location
@@ -68,10 +68,31 @@ def _ingest_command(dataset: Dataset) -> Callable[..., None]:
         ] = None,
         as_json: AsJson = False,
         columns: ListColumns = None,
+        all_shapes: Annotated[
+            bool,
+            typer.Option(
+                "--all-shapes",
+                help="Read archives, HLS playlists and videos without a suffix, even if there are other videos.",
+            ),
+        ] = False,
+        frames_fps: Annotated[
+            float | None,
+            typer.Option(metavar="FPS", min=1, max=1000, help="Read folders of numbered frames at this rate."),
+        ] = None,
     ) -> None:
         from faceloom.curation.manifest.ingest import ingest
 
-        report = ingest(dataset, root, out, name=name, licence=licence, exclusions=exclusions, columns=columns or ())
+        report = ingest(
+            dataset,
+            root,
+            out,
+            name=name,
+            licence=licence,
+            exclusions=exclusions,
+            columns=columns or (),
+            all_shapes=all_shapes or None,
+            frames_fps=frames_fps,
+        )
         if as_json:
             print_json(asdict(report))
             return
@@ -81,9 +102,13 @@ def _ingest_command(dataset: Dataset) -> Callable[..., None]:
         for line in report.warning_lines():
             typer.echo(line, err=True)
 
-    if dataset is not LIST:  # Typer takes the options from the signature
-        parameters = [each for each in inspect.signature(command).parameters.values() if each.name != "columns"]
-        command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+    has = {
+        "columns": dataset is LIST,
+        "all_shapes": dataset not in (DEMO, PANDA70M),
+        "frames_fps": dataset in (FOLDER, LIST),
+    }
+    parameters = [each for each in inspect.signature(command).parameters.values() if has.get(each.name, True)]
+    command.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # Typer reads its options there
     return command
 
 

@@ -12,6 +12,7 @@ from zipfile import BadZipFile, ZipFile
 
 from faceloom.errors import UserError
 
+IF_ARCHIVE = "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
 MOST_UNPACKED_MIB = 256
 _HEADER_ROWS = 20
 _DAMAGED = (BadZipFile, zlib.error, OSError, EOFError, LookupError, ValueError, TypeError, SyntaxError)
@@ -48,7 +49,9 @@ def workbook_rows(path: Path, known: Callable[[Sequence[str]], int]) -> Iterator
             for title in titles or list(headers)[:1]:
                 yield from (row for row in _rows(values[title], formulas[title]) if row[0] >= headers[title][0])
     except _DAMAGED:
-        raise UserError(f"{path} is not a readable Excel workbook; save the sheet as .xlsx or 'CSV UTF-8'") from None
+        raise UserError(
+            f"{path} is not a readable Excel workbook; save the sheet as .xlsx or 'CSV UTF-8'. {IF_ARCHIVE}"
+        ) from None
 
 
 def _rows(values: Any, formulas: Any) -> Iterator[tuple[int, list[str]]]:

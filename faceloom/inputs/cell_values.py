@@ -13,6 +13,7 @@ from decimal import Decimal
 from pathlib import Path
 from urllib.parse import unquote
 
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote, location
 
 _NUMBER = re.compile(r"[+-]?\d+(\.\d*)?(e[+-]?\d+)?|[+-]?\.\d+(e[+-]?\d+)?", re.IGNORECASE)
@@ -101,6 +102,8 @@ def file_path(text: str, folder: Path) -> Path:
         raise ValueError(
             "is a Windows path; write where the file is on this machine, for example relative to the table's folder"
         )
+    if inside := split_member(text):
+        return location(f"{file_path(inside[0], folder)}!/{inside[1]}")
     where = location(text)
     if is_remote(where):
         return where

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import Rows, json_rows
-from faceloom.inputs._workbooks import workbook_rows
+from faceloom.inputs._workbooks import IF_ARCHIVE, workbook_rows
 from faceloom.inputs.cell_values import is_missing
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
 from faceloom.storage.location import AnyPath, location
@@ -284,7 +284,7 @@ class Table:
 
     def _refuse_header(self, found: str) -> None:
         if not is_text(found) or "\0" in found:
-            raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'")
+            raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'. {IF_ARCHIVE}")
         needed = ", ".join(self._needed)
         optional = ", ".join([name for name in self._names if name not in self._needed][:4])
         raise NoHeader(

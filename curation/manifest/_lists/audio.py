@@ -4,6 +4,7 @@ from pathlib import Path, PurePosixPath
 
 from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
 from faceloom.curation.manifest._lists.columns import Layout
+from faceloom.curation.manifest._lists.elsewhere import Elsewhere
 from faceloom.curation.manifest._lists.sample import Sample, mostly, text_of
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
@@ -28,10 +29,10 @@ def audio_column(layout: Layout, sample: Sample) -> str | None:
     return layout._one("audio", given) or next(iter(known), None)
 
 
-def audio_of(row: Row, heading: str, folder: Path) -> str | None:
+def audio_of(row: Row, heading: str, folder: Path, elsewhere: Elsewhere) -> str | None:
     """The path in the cell. One that cannot be read does not cost the row: the build names it as missing."""
     text = text_of(row, heading)
     try:
-        return str(file_path(text, folder)) if text else None
+        return (elsewhere.find(path := file_path(text, folder)) or str(path)) if text else None
     except (ValueError, UserError):
         return scrubbed(text)

@@ -9,6 +9,8 @@ from functools import cache, cached_property, lru_cache
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar, cast
 
+from faceloom.curation.manifest._finding.names import compose
+from faceloom.curation.manifest._lists.elsewhere import Elsewhere
 from faceloom.curation.manifest._lists.notation import TIMECODE
 from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.errors import UserError
@@ -16,7 +18,7 @@ from faceloom.inputs._json_rows import KEY
 from faceloom.inputs.cell_values import file_path
 from faceloom.inputs.tables import BadCell, Row
 from faceloom.runtime.subprocesses import _Pool
-from faceloom.storage.location import is_remote
+from faceloom.storage.location import is_remote, location
 
 _YOUTUBE = re.compile(
     r"([\w-]{11})|(?:https?://)?(?:\w+\.)?(?:youtu\.be/|youtube\.com/(?:watch\?(?:.*&)?v=|shorts/|embed/|live/))"
@@ -44,16 +46,19 @@ class Videos:
     def __init__(self, folder: Path, heading: str) -> None:
         self._folder = folder
         self._heading = heading
+        self.elsewhere = Elsewhere(folder)
+        self._find = lru_cache(1024)(self.elsewhere.find)
+        self._packed: dict[Path, str] = {}
         self._header = lru_cache(1024)(_header_of)
         self._size = lru_cache(1024)(_size_of)
 
     def clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
-        """The file that holds this span of the row's video, and the span in that file. Raises :class:`BadCell`."""
+        """The file with this span of the row's video, as the row names it, and the span in it. Raises :class:`BadCell`."""
         if path := self._whole(row):
             return path, t0_s, t1_s
         youtube = _youtube_id(row.text(self._heading))
         if not youtube:
-            raise row.bad(self._heading, "does not exist; paths are relative to the folder of the list")
+            raise row.bad(self._heading, self.elsewhere.explain_absence())
         for path in self._named.get(f"{youtube}/", ()):
             start, end = map(float, path.stem.split("_")[-2:])
             if t1_s is not None and max(abs(start - t0_s), abs(end - t1_s)) < 0.002:
@@ -63,25 +68,28 @@ class Videos:
             return self._named[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
+    def locate(self, path: Path) -> str:
+        """Where the file lies that :meth:`clip` gave."""
+        return self._packed.get(path) or self._find(path) or str(path)
+
     def header(self, row: Row) -> Header:
         """The header of the row's video. It is empty if that is remote, missing or broken."""
-        try:
-            path = self._whole(row)
-        except BadCell:
-            return Header()
-        return self._header(path) if path and not is_remote(path) else Header()
+        return self._header(path) if (path := self._local(row)) else Header()
 
     def size(self, row: Row) -> tuple[float, float] | None:
         """Width and height of the row's video in px, as it is shown; None if it is remote, missing or broken."""
-        try:
-            path = self._whole(row)
-        except BadCell:
-            return None
-        return self._size(path) if path and not is_remote(path) else None
+        return self._size(path) if (path := self._local(row)) else None
 
     def is_cropped(self, row: Row, path: Path) -> bool:
         """Whether ``path``, which :meth:`clip` gave, was cut by CelebV-HQ's script. That also crops it to the box."""
         return path.stem == row.cells.get(KEY) and self._whole(row) is None
+
+    def _local(self, row: Row) -> Path | None:
+        try:
+            path = self._whole(row)
+        except BadCell:
+            return None
+        return None if path is None or is_remote(found := location(self.locate(path))) else found
 
     def _whole(self, row: Row) -> Path | None:
         text = row.text(self._heading)
@@ -92,7 +100,7 @@ class Videos:
             path = row.read(self._heading, lambda text: file_path(text, self._folder))
             assert path is not None
             if not youtube:
-                return path if is_remote(path) or os.path.exists(path) else None  # noqa: PTH110 - raises nothing
+                return path if row.read(self._heading, lambda _: self._find(path)) else None
             if self._is_remote_file(youtube, path) if is_remote(path) else os.path.isfile(path):  # noqa: PTH113
                 return path
         found = self._named.get(youtube or "", [])
@@ -126,8 +134,12 @@ class Videos:
         for key in tree.videos:
             stem = PurePosixPath(key).stem
             whole, section = YOUTUBE_NAME.fullmatch(stem), _SECTION.fullmatch(stem)
+            relative = tree.renamed.get(key, key)
+            path = self._folder / (relative if compose(relative) == key else key)
+            if compose(relative) != key:
+                self._packed[path] = tree._locate(key)
             for name in {f"{section[1]}/"} if section else {stem, whole[1] if whole else stem}:
-                named[name].append(self._folder / tree.renamed.get(key, key))
+                named[name].append(path)
         return dict(named)
 
 

@@ -62,13 +62,14 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     for row in map(flat, rows) if sample.nested else rows:
         try:
             clips = [
-                _clip(row, layout.videos.clip(row, *span), layout.named, labels, folder, people)
-                for span in spans.of(row)
+                _clip(row, layout.videos.clip(row, *span), layout, labels, folder, people) for span in spans.of(row)
             ]
             if boxes and clips and not layout.videos.is_cropped(row, Path(clips[0].path)):
                 clips = [replace(clip, box=boxes.of(row)) for clip in clips]
             if audio is not None:
-                clips = [replace(clip, audio_path=audio_of(row, audio, folder)) for clip in clips]
+                clips = [
+                    replace(clip, audio_path=audio_of(row, audio, folder, layout.videos.elsewhere)) for clip in clips
+                ]
         except BadCell as error:
             yield LeftOut(error.where, error.reason)
             continue
@@ -76,6 +77,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             identity = int(clip.clip_id, 16)
             yield LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED) if identity in seen else clip
             seen.add(identity)
+    yield from layout.videos.elsewhere.report()
 
 
 def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], Sample, Iterable[Row]]:
@@ -122,11 +124,13 @@ def _used(layout: Layout) -> dict[str, str]:
 def _clip(
     row: Row,
     footage: tuple[Path, float, float | None],
-    named: Mapping[str, str],
+    layout: Layout,
     labels: Sequence[str],
     folder: Path,
     people: dict[str, str],
 ) -> Clip:
+    named = layout.named
+
     def text(name: str) -> str:
         return row.text(named[name]) if name in named else ""
 
@@ -136,7 +140,7 @@ def _clip(
     return Clip(
         text("dataset") or row.table.path.stem,
         text("source_key") or unicodedata.normalize("NFC", key),
-        str(path),
+        layout.videos.locate(path),
         t0_s,
         t1_s,
         person_id=_person(text("person"), people) or None,

@@ -12,7 +12,8 @@ from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import Tree, read_tree
 from faceloom.curation.manifest.clips import Clip
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage._archives.names import name_stem, split_member
+from faceloom.storage.location import AnyPath, location
 
 
 def entries(root: AnyPath) -> Iterator[Entry]:
@@ -26,10 +27,13 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 def entries_of_tree(tree: Tree) -> Iterator[Entry]:
     """Like :func:`entries`, for a folder that has been walked."""
     name = tree.root.name or str(tree.root).rstrip("/").rpartition("/")[2]  # the path of a bucket has no name
+    if (inside := split_member(str(tree.root))) and not inside[1]:
+        name = name_stem(name.removesuffix("!"))
+    yield from map(Notice, tree._notes)
     pairs = pairs_of(tree.videos, tree._audio)
     yield from pairs.reported(tree.passed_over)
-    if is_remote(tree.root):
+    if "://" in str(tree.root):
         yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")
     for key in filterfalse(pairs.not_videos.__contains__, tree.videos):
-        audio = str(tree.path(pairs.audio[key])) if key in pairs.audio else None
-        yield Clip(name, key, str(tree.path(key)), licence=FOLDER.licence, audio_path=audio)
+        audio = tree._locate(pairs.audio[key]) if key in pairs.audio else None
+        yield Clip(name, key, tree._locate(key), licence=FOLDER.licence, audio_path=audio)

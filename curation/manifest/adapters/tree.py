@@ -2,40 +2,27 @@
 
 import os
 import re
-import unicodedata
-from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path, PurePosixPath
-from typing import Any
+from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import is_audio
+from faceloom.curation.manifest._finding.names import UNLISTED, compose, escape, is_video
+from faceloom.curation.manifest._finding.names import VIDEO_SUFFIXES as VIDEO_SUFFIXES
+from faceloom.curation.manifest._finding.names import is_companion as is_companion
+from faceloom.curation.manifest._finding.walking import skip_none, walk_footage
+from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
-from faceloom.host._counting import counting
-from faceloom.storage.location import is_remote
-from faceloom.storage.transfers import _walk
-
-# fmt: off
-VIDEO_SUFFIXES = frozenset({
-    ".264", ".265", ".266", ".360", ".3g2", ".3gp", ".3gp2", ".3gpp", ".asf", ".avc", ".avi", ".dif", ".divx", ".dv",
-    ".dvr-ms", ".f4v", ".flv", ".gxf", ".h264", ".h265", ".h266", ".h26l", ".hevc", ".insv", ".ismv", ".ivf", ".m1v",
-    ".m2p", ".m2t", ".m2ts", ".m2v", ".m4v", ".mj2", ".mjpeg", ".mjpg", ".mk3d", ".mkv", ".mod", ".mov", ".mp4", ".mp4v",
-    ".mpe", ".mpeg", ".mpg", ".mqv", ".mts", ".mxf", ".nut", ".obu", ".ogm", ".ogv", ".qt", ".rm", ".rmvb", ".tod", ".tp",
-    ".trp", ".ts", ".vob", ".vro", ".vvc", ".webm", ".wmv", ".wtv", ".y4m",
-})
-"""Of the containers that curation opens (``footage/containers.py``), as cameras, recorders and FFmpeg spell them."""
-# fmt: on
+from faceloom.inputs.delimited import is_text
+from faceloom.storage._archives.names import is_archive, split_member
+from faceloom.storage.location import is_remote, location
 
 YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
 """``ID``, or as yt-dlp and youtube-dl name a video unless told otherwise: ``TITLE [ID]``, ``TITLE-ID``."""
 
 COMPANION = "a companion of macOS beside the file itself (._NAME); it holds no pictures"
-_SYSTEM_FOLDERS = frozenset(
-    {"@eadir", ".@__thumb", "#recycle", "@recycle", "$recycle.bin", "#snapshot", "@recently-snapshot"}
-    | {"__macosx", ".appledouble"}
-)
-_SYSTEM_FOLDER = "a folder in which a NAS, macOS or Windows keeps previews, deleted files or snapshots"
 
 
 @dataclass(frozen=True)
@@ -43,7 +30,8 @@ class Tree:
     """The keys of a folder's videos and annotation files, each in order, and what was left out or ignored.
 
     A key is the path relative to the root, with ``/`` and in Unicode's composed form (NFC), so that a copy made on macOS
-    keeps its keys. A folder may hold millions of files, so there is only one string for each.
+    keeps its keys. The member ``a.mp4`` of ``talks.zip`` has the key ``talks/a.mp4``.
+    A folder may hold millions of files, so there is only one string for each.
     """
 
     root: Path
@@ -53,15 +41,22 @@ class Tree:
     renamed: Mapping[str, str]
     """The relative paths on disk of those keys that differ from them."""
     _audio: tuple[str, ...] = ()
-    """The relative paths on disk of audio files. They are also counted as ignored."""
+    """The keys of audio files. They are also counted as ignored."""
+    _notes: tuple[str, ...] = ()
 
     def path(self, key: str) -> Path:
         """Where the file lies."""
-        return self.root / self.renamed.get(key, key)
+        return location(self._locate(key))
+
+    def _locate(self, key: str) -> str:
+        relative = self.renamed.get(key, key)
+        return f"{str(self.root).rstrip('/')}/{relative}" if "!/" in relative else str(self.root / relative)
 
 
 def absolute(path: Path) -> Path:
     """``path`` from the root and without ``..``. Links are not resolved."""
+    if inside := split_member(str(path)):
+        return location(f"{absolute(location(inside[0]))}!/{inside[1]}")
     return path if is_remote(path) else Path(os.path.normpath(path.absolute()))
 
 
@@ -76,126 +71,74 @@ def folder_of(root: Path) -> Path:
     return root
 
 
+def _open_folder(root: Path) -> Path:
+    """As :func:`folder_of`, but an archive gives its top folder."""
+    return location(f"{absolute(root)}!") if is_archive(root.name) and root.is_file() else folder_of(root)
+
+
 def read_tree(
     root: Path,
     annotation: Callable[[str], bool] = lambda _name: False,
-    skip: Callable[[str], bool] = lambda _name: False,
+    skip: Callable[[str], bool] = skip_none,
 ) -> Tree:
-    """Walk ``root``. No file is opened, and only folders and links cost more than reading their names.
+    """Walk the folder or archive ``root``. Within ``ingest``, its options say which shapes of footage count as videos.
 
     ``annotation`` says by the name of a file that is not a video whether the file is wanted. ``skip`` says which folders not
     to enter. What macOS, Windows and NAS boxes put beside people's files is left out by name. Links are followed. A
     folder that several paths lead to is listed once, under its own path if that is below ``root``. Of files with equal keys,
     only the first is listed. A URL is read in a single listing. Raises :class:`UserError` if ``root`` is not a folder.
     """
-    root = folder_of(root)
-    found: list[str] = []
-    audio: list[str] = []
+    root, survey = _open_folder(root), current_survey()
+    contents = walk_footage(survey, str(root), survey.listing, skip)
+    videos: list[tuple[str, str]] = []
+    annotations: list[tuple[str, str]] = []
+    audio: list[tuple[str, str]] = []
     ignored: Counter[str] = Counter()
-    left_out: list[LeftOut] = []
-    for path in counting((_remote_files if is_remote(root) else _files)(root, skip, left_out), None, "file"):
-        name = path.rpartition("/")[2]
-        if is_audio(name) and not is_companion(name) and _is_utf8(path):
-            audio.append(path)
-        if is_companion(name) and _is_video(name):
-            left_out.append(LeftOut(_escaped(path), COMPANION))
-        elif _is_video(name) or (annotation(name) and not is_companion(name)):
-            found.append(path)
-        else:
-            ignored[PurePosixPath(name).suffix.lower()] += 1
+    left_out = [*contents.left_out]
+    for folder, place in contents.places.items():
+        above = f"{folder}/"[len(contents.root) + 1 :]
+        videos += (_pair(key, above + name) for name, key in place.list_videos())
+        for name in place.names:
+            if is_video(name):
+                left_out += [LeftOut(escape(above + name), COMPANION)] if is_companion(name) else []
+                continue
+            if is_audio(name) and not is_companion(name):
+                audio.append(_pair(place.prefix + name, above + name))
+            if annotation(name) and not is_companion(name):
+                annotations.append(_pair(place.prefix + name, above + name))
+            else:
+                ignored[os.path.splitext(name)[1].lower().rstrip(".")] += 1  # noqa: PTH122 - a Path is slow
     renamed: dict[str, str] = {}
-    videos: list[str] = []
-    annotations: list[str] = []
-    last = None
-    found.sort(key=lambda path: (unicodedata.normalize("NFC", path), path))
-    for path in found:
-        key = unicodedata.normalize("NFC", path)
-        if not _is_utf8(path):
-            left_out.append(LeftOut(_escaped(path), "its path is not UTF-8; rename the part that is escaped here"))
-        elif key == last:
-            left_out.append(LeftOut(path, "another file has the same name in another Unicode form; rename one of them"))
-        else:
-            last = key
-            (videos if _is_video(key) else annotations).append(key)
+    keys = _order_keys(videos, left_out, renamed), _order_keys(annotations, left_out, renamed)
+    counts = (Ignored(suffix, count) for suffix, count in sorted(ignored.items()))
+    return Tree(root, *keys, (*left_out, *counts), renamed, _order_keys(audio, [], renamed), tuple(contents.notes))
+
+
+def _pair(key: str, path: str) -> tuple[str, str]:
+    key = compose(key)
+    return key, key if key == path else path  # one string for both
+
+
+def _order_keys(files: list[tuple[str, str]], left_out: list[LeftOut], renamed: dict[str, str]) -> tuple[str, ...]:
+    """The usable keys of ``files``, which are keys with their paths. Fills in the other two arguments."""
+    keys: list[str] = []
+    for key, path in sorted(files, key=lambda file: (file[0], "!/" in file[1], file[1])):
+        if not is_text(path):
+            left_out.append(LeftOut(escape(path), "its path is not UTF-8; rename the part that is escaped here"))
+        elif keys[-1:] != [key]:
+            keys.append(key)
             if key != path:
                 renamed[key] = path
-    counts = (Ignored(suffix, count) for suffix, count in sorted(ignored.items()))
-    return Tree(root, tuple(videos), tuple(annotations), (*left_out, *counts), renamed, tuple(audio))
+        elif not key.isascii():  # or else a table is both packed and unpacked
+            left_out.append(LeftOut(path, "another file has the same name in another Unicode form; rename one of them"))
+    return tuple(keys)
 
 
 def shown(path: Path, root: Path) -> str:
     """The path relative to ``root``, with escapes for bytes that are not UTF-8, so that it can be printed."""
-    return _escaped(path.relative_to(root).as_posix())
-
-
-def is_companion(name: str) -> bool:
-    """Whether the file holds what macOS knows of another one. It writes such files to disks that are not its own."""
-    return name.startswith("._")
+    return escape(path.relative_to(root).as_posix())
 
 
 def cannot_be_listed(folder: Path, root: Path, error: OSError) -> LeftOut:
     """The entry for a folder that the file system refuses to list."""
-    return LeftOut(shown(folder, root), f"cannot be listed, so its videos are missing ({error.strerror})")
-
-
-def _files(root: Path, skip: Callable[[str], bool], left_out: list[LeftOut]) -> Iterator[str]:
-    """Relative paths of everything but folders. Anything with a video's name counts as a file. Linked folders come last."""
-    walked: set[tuple[int, int]] = set()
-    folders, links = [""], deque[str]()
-    while folders or links:
-        folder = folders.pop() if folders else links.popleft()
-        try:
-            status = (root / folder).stat()
-            if (status.st_dev, status.st_ino) in walked:
-                continue
-            walked.add((status.st_dev, status.st_ino))
-            with os.scandir(root / folder) as listed:
-                entries = sorted(listed, key=lambda entry: entry.name)
-            for entry in entries:
-                path = f"{folder}/{entry.name}" if folder else entry.name
-                if _is_video(entry.name) or not entry.is_dir():
-                    yield path
-                elif _is_system_folder(entry.name):
-                    left_out.append(LeftOut(f"{_escaped(path)}/", _SYSTEM_FOLDER))
-                elif not skip(entry.name):
-                    (links if entry.is_symlink() else folders).append(path)
-        except OSError as error:
-            left_out.append(cannot_be_listed(root / folder, root, error))
-
-
-def _remote_files(root: Path, skip: Callable[[str], bool], left_out: list[LeftOut]) -> Iterator[str]:
-    """Relative paths below a URL, from a single listing."""
-    remote: Any = root
-    above = remote.path.rstrip("/") + "/"
-    of_system: set[str] = set()
-    for key, _ in _walk(root):
-        path = key.removeprefix(above)
-        folders = path.split("/")[:-1]
-        depth = next((depth for depth, folder in enumerate(folders, 1) if _is_system_folder(folder)), None)
-        if depth is not None:
-            of_system.add("/".join(folders[:depth]))
-        elif not any(map(skip, folders)):
-            yield path
-    left_out.extend(LeftOut(f"{folder}/", _SYSTEM_FOLDER) for folder in sorted(of_system))
-
-
-def _is_video(path: str) -> bool:
-    """Whether the name is that of a video."""
-    return PurePosixPath(path).suffix.lower() in VIDEO_SUFFIXES
-
-
-def _is_system_folder(name: str) -> bool:
-    return name.lower() in _SYSTEM_FOLDERS or name.startswith(".Trash")
-
-
-def _escaped(path: str) -> str:
-    return os.fsencode(path).decode("utf-8", "backslashreplace")
-
-
-def _is_utf8(path: str) -> bool:
-    """Whether the manifest can hold the path."""
-    try:
-        path.encode()
-    except UnicodeEncodeError:
-        return False
-    return True
+    return LeftOut(shown(folder, root), f"{UNLISTED} ({error.strerror})")

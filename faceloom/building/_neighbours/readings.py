@@ -72,7 +72,7 @@ class Readings:
             write_memo(self._dataset, self._name, table, {})
 
     def _make_key(self, question: Question) -> bytes | None:
-        if (version := self._folders.version(question[0])) is None:
+        if (version := self._folders.survey.version(question[0])) is None:
             return None
         return hashlib.blake2b(ascii((faceloom.__version__, version, question)).encode(), digest_size=16).digest()
 

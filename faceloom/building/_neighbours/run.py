@@ -9,6 +9,7 @@ from faceloom.building._neighbours.captions import Source, give_captions, read_c
 from faceloom.building._neighbours.downloads import UNKNOWN, add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
 from faceloom.building._neighbours.readings import Readings
+from faceloom.building._neighbours.siblings import find_captions
 from faceloom.building._neighbours.unused import ADVICE, Unused
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
@@ -21,6 +22,7 @@ from faceloom.shards.dataset import DatasetRecord
 _OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
 _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
 _SECOND = "its video has another such file; keep one"
+_APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
 _OF_LICENCE = ["dataset", "source_key", "licence"]
 
 
@@ -42,7 +44,7 @@ class Neighbours:
         join: Callable[[], object] | None = None,
         listing: ListingConfig = PLAIN,
     ) -> None:
-        self._config, self._folders = config, Folders(footage)
+        self._config, self._folders = config, Folders(footage, listing)
         self._unused = Unused(self._folders)
         reads_details = config.downloads and not is_manifest
         self._details = Readings(dataset, "details", self._folders, read_details, join)
@@ -58,8 +60,14 @@ class Neighbours:
             DETAILS: None if reads_details else _OF_MANIFEST if config.downloads else _OFF.format("beside.downloads"),
             SUBTITLES[0]: ADVICE[SUBTITLES[0]],
         }
+        apart = find_captions(self._folders, lambda: (video for _, video, _ in self._videos()))
         for source, video, licence in self._videos():
             found = {kind: self._folders.beside(video, kind) for kind in refused}
+            for path in apart.get(video, ()):
+                if not listing.all_shapes and not found[CAPTION]:
+                    self._unused.refuse(path, _APART)
+                elif path not in found[CAPTION]:
+                    found[CAPTION].append(path)
             found[CAPTION] = [path for path in found[CAPTION] if path != str(footage.absolute())]  # a list of clips
             for kind, paths in found.items():
                 for number, path in enumerate(paths):
@@ -81,7 +89,8 @@ class Neighbours:
         yield from self.lines()
 
     def apply(self, dataset: Path) -> None:
-        """Give the complete ``dataset`` the captions as they are now."""
+        """Give the complete ``dataset`` the captions as they are now, and what listing has learnt."""
+        self._folders.survey.answers.store()
         if self._detailed:
             self._notes += self._compare_details(dataset)
         if not self._config.captions:

@@ -14,6 +14,7 @@ from faceloom.curation.exports.plan import RECORD
 from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
 from faceloom.host._plural import counted
 from faceloom.shards.dataset import RECORD_NAME
+from faceloom.storage._archives.names import is_archive
 
 _NAMED, _MOST_ENDINGS = 2, 6
 _NO_VIDEO = "no video beside it has its name"
@@ -23,10 +24,10 @@ _KINDS = {
     (DETAILS,): f"{_NO_VIDEO}; rename it if it is about one",
     tuple(AUDIO_SUFFIXES): "audio that is paired with no video; give it the name of its video, or merge the two",
     (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
-    (".zip", ".rar", ".7z", ".tar", ".tgz", ".gz", ".xz"): "archives are not opened; unpack it",
+    (".gz", ".xz"): "a single compressed file is not opened; unpack it",
     (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
     (".jpg", ".jpeg", ".png", ".webp", ".heic", ".avif", ".gif", ".tif", ".tiff", ".bmp", ".exr", ".dng"): (
-        "images are not read; if they are frames, encode them as a video"
+        "images are not read; numbered frames are, if you give their rate, as in --set listing.frames_fps=25"
     ),
     (".csv", ".tsv", ".xlsx", ".jsonl", ".parquet"): (
         "a table is read only if it is given in place of the folder, or to `faceloom captions --table`"
@@ -83,7 +84,7 @@ class Unused:
         return ", ".join(map(self._folders.shown, every[:_NAMED])) + more
 
     def _files(self) -> Iterator[str]:
-        """All but videos, hidden files, and what Faceloom has written."""
+        """All but videos, hidden files, what Faceloom has written, and archives, of which the listing tells."""
         folders, root = self._folders.others, self._folders.root or ""
         ours = {folder for folder, names in folders.items() if _is_output(folder, names, folders)}
         for folder in sorted(folders):
@@ -93,7 +94,7 @@ class Unused:
             if not any(name.startswith(".") for name in below):
                 skipped = _OUTPUTS if f"{folder}/dataset" in ours else ()
                 names = (name for name in folders[folder] if name not in skipped and not _CLUTTER.fullmatch(name))
-                yield from (f"{folder}/{name}" for name in names)
+                yield from (f"{folder}/{name}" for name in names if not is_archive(name))
 
 
 def _is_output(folder: str, names: list[str], folders: Mapping[str, list[str]]) -> bool:

@@ -1,0 +1,140 @@
+"""Lists a playlist, or numbered frames, as one source in place of its files."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import asdict
+from typing import Any
+
+from faceloom.curation.footage._composite.finding import Found, Refused, find_frames, find_playlists, has_frames
+from faceloom.curation.footage._composite.frames import order_frames
+from faceloom.curation.footage._composite.names import is_picture, is_playlist, split_rate
+from faceloom.curation.footage._composite.reading import Unusable
+from faceloom.curation.manifest._finding.contents import Contents, Place
+from faceloom.curation.manifest._finding.names import escape
+from faceloom.curation.manifest._listing import ASK_FOR_FRAMES
+from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Stamp, Survey, hash_version
+from faceloom.curation.manifest.adapters.entries import LeftOut
+from faceloom.host._plural import counted
+from faceloom.storage._archives.entries import ArchiveError
+from faceloom.storage._archives.names import split_member
+from faceloom.storage.location import location
+
+
+def count_playlists(contents: Contents) -> int:
+    """By their names alone."""
+    return sum(len(_name_playlists(place)) for place in contents.places.values())
+
+
+def add_playlists(survey: Survey, contents: Contents) -> None:
+    """Make each HLS playlist a source."""
+    below = _group_below_playlists(contents)
+    keys = {
+        top: [f"{folder}/{name}"[len(top) + 1 :] for folder, place in places for name in _name_playlists(place)]
+        for top, places in below.items()
+    }
+
+    def version(top: str) -> str | None:
+        own = [survey.version(f"{top}/{key}") for key in keys[top]]
+        return str(hash_version(own, [(folder, place.names) for folder, place in below[top]])) if all(own) else None
+
+    def read(top: str) -> list[dict[str, Any]]:
+        return [asdict(each) for each in _read_playlists(survey, top, keys[top])]
+
+    used: defaultdict[str, set[str]] = defaultdict(set)
+    notes = []
+    for top, answers in survey.answers.ask(read, {top: version(top) for top in below}, "playlist"):
+        if isinstance(answers, ArchiveError):
+            contents.leave_out(f"{top}/{keys[top][0]}", str(answers))
+            continue
+        if isinstance(answers, OSError):  # going on would list its segments as videos
+            raise answers
+        for answer in answers:
+            path = f"{top}/{answer['key']}"
+            folder, _, name = path.rpartition("/")
+            used[folder].add(name)
+            if "reason" in answer:
+                contents.leave_out(path, answer["reason"])
+                continue
+            found, place = Found(**answer), contents.places[folder]
+            place.sources[name] = place.prefix + name
+            survey.playlists[path] = _stamp_files(survey, top, found.files)
+            notes += [contents.places[top].prefix + found.note] if found.note else []
+            for file in (*found.files, *found.unused):
+                folder, _, name = f"{top}/{file}".rpartition("/")
+                used[folder].add(name)
+    for folder in used.keys() & contents.places.keys():
+        contents.places[folder].remove(used[folder])
+    _note_gaps(contents, notes)
+
+
+def add_frames(contents: Contents, fps: float | None) -> None:
+    """Make each run of numbered pictures a source. Without a rate, say how to give one."""
+    unread, notes = [], []
+    for place in contents.places.values():
+        keys = [] if place.is_hidden else [place.prefix + name for name in place.names if is_picture(name)]
+        if fps is None:
+            unread += [place.prefix or "./"] if keys and has_frames(keys) else []
+            continue
+        used: set[str] = set()
+        for found in find_frames(keys, fps):
+            if isinstance(found, Refused):
+                contents.left_out.append(LeftOut(escape(found.key), found.reason))
+                continue
+            place.sources[found.name.removeprefix(place.prefix)] = found.key
+            used.update(key.removeprefix(place.prefix) for key in found.files)
+            notes += [found.note] if found.note else []
+        place.remove(used)
+    _note_gaps(contents, notes)
+    if unread:
+        folders = counted(len(unread), "folder")
+        contents.notes.append(
+            f"not read: numbered images in {folders}, such as {escape(min(unread))}; {ASK_FOR_FRAMES}"
+        )
+
+
+def stamp_composite(survey: Survey, path: str) -> Stamp:
+    """A stamp that changes with any file of the source, and with its rate."""
+    if path in survey.playlists:
+        return survey.playlists[path]
+    above, _, name = (path if "/" in path else f"./{path}").rpartition("/")
+    with suppress(OSError, Unusable):
+        if frames := split_rate(name):
+            if folder := survey.list_folder(above):
+                names = order_frames(frames[0], folder.names)
+                return _stamp_files(survey, above, names.values(), frames[1], [*names]) if names else (MISSING, 0)
+        elif (stamp := survey.stamp(path))[0] < 0:
+            return stamp
+        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), Found):
+            return _stamp_files(survey, above, found.files)
+    return UNKNOWN, 0
+
+
+def _stamp_files(survey: Survey, folder: str, names: Iterable[str], *more: object) -> Stamp:
+    versions = [survey.stamp(f"{folder}/{name}")[1] for name in names]
+    return UNKNOWN, hash_version(versions, more) if all(versions) else 0
+
+
+def _read_playlists(survey: Survey, folder: str, keys: list[str]) -> Iterator[Found | Refused]:
+    return find_playlists(location(f"{folder}/"), keys, lambda key: survey.stamp(f"{folder}/{key}")[0] != MISSING)
+
+
+def _name_playlists(place: Place) -> list[str]:
+    return [] if place.is_hidden else [name for name in place.names if is_playlist(name) and not name.startswith(".")]
+
+
+def _group_below_playlists(contents: Contents) -> dict[str, list[tuple[str, Place]]]:
+    """The folders by the topmost one above them that has a playlist, which may be the master of those below."""
+    tops = {folder for folder, place in contents.places.items() if _name_playlists(place)}
+    groups = defaultdict(list)
+    for folder, place in contents.places.items() if tops else ():
+        first = len(inside[0]) if (inside := split_member(folder)) else 0  # no playlist leads into an archive
+        above = (folder[:at] for at in range(first, len(folder) + 1) if folder[at : at + 1] in ("/", ""))
+        if (top := next(filter(tops.__contains__, above), None)) is not None:
+            groups[top].append((folder, place))
+    return groups
+
+
+def _note_gaps(contents: Contents, notes: list[str]) -> None:
+    if notes:
+        contents.notes.append(escape(notes[0]) + (f" ({len(notes):,} sources have gaps)" if len(notes) > 1 else ""))

@@ -1,0 +1,60 @@
+"""Recognises videos without a suffix by their first bytes."""
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from functools import partial
+
+from faceloom.curation.manifest._finding.contents import Contents
+from faceloom.curation.manifest._survey import Survey
+from faceloom.shards._format.storage import read_range
+from faceloom.storage._archives.names import is_archive
+from faceloom.storage.location import _is_url, location
+
+_HEAD_BYTES = 1024
+_VIDEO = re.compile(
+    rb"\0...ftyp(?!M4[ABP] |hei[cxms]|m[is]f1|avi[fs]|crx )|\0...(?:moov|wide|free|skip)|....mdat"  # MP4 and QuickTime
+    rb"|\x1a\x45\xdf\xa3|RIFF....AVI |FLV\x01|\0\0\x01[\xba\xb3]|OggS.{24,400}\x80theora"
+    rb"|\x30\x26\xb2\x75\x8e\x66|\x06\x0e\x2b\x34\x02\x05|YUV4MPEG2 |DKIF\0"  # ASF, MXF, Y4M and IVF
+    rb"|(?=.*\0)(?:(?:G.{187}){5}|(?:....G.{187}){5})",  # transport streams
+    re.DOTALL,
+)
+_HASH = re.compile(r"[0-9a-fA-F-]+")
+_SAMPLED, _MOST_READ = 64, 1000
+
+
+def has_video_content(path: str) -> bool:
+    """Whether the file begins as a video does. Raises ``OSError``."""
+    can_be_read = _is_url(path) or os.path.isfile(path)  # noqa: PTH113 - a pipe would wait forever
+    return can_be_read and _VIDEO.match(read_range(location(path), 0, _HEAD_BYTES)) is not None
+
+
+def find_unsuffixed(survey: Survey, contents: Contents) -> dict[str, list[str]]:
+    """The names of such videos, by folder. Of very many files with similar names, a sample speaks for all if it agrees."""
+    alike: defaultdict[tuple[int, bool], list[tuple[str, str]]] = defaultdict(list)
+    for folder, place in contents.places.items():
+        names = {name for name in place.names if "." not in name and not place.is_hidden and not is_archive(name)}
+        for name in sorted(names):
+            if not _is_first_part(survey, folder, name, names):
+                alike[len(name), _HASH.fullmatch(name) is not None].append((folder, name))
+    found, choose = defaultdict(list), partial(_choose_videos, survey)
+    for files in alike.values():
+        sample = files[:: len(files) // _SAMPLED] if len(files) > _MOST_READ else files
+        videos = choose(sample)
+        if videos and sample is not files:
+            videos = files if videos == sample else choose(files)
+        for folder, name in videos:
+            found[folder].append(name)
+    return found
+
+
+def _is_first_part(survey: Survey, folder: str, name: str, names: set[str]) -> bool:
+    """``split`` names its parts xaa, xab and so on, and only the first begins as a video does."""
+    return name.endswith("aa") and (then := f"{name[:-1]}b") in names and not _choose_videos(survey, [(folder, then)])
+
+
+def _choose_videos(survey: Survey, files: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+    paths = {path: file for file in files if survey.stamp(path := "/".join(file))[0] != 0}
+    answers = survey.answers.ask(has_video_content, {path: survey.version(path) for path in paths}, "file")
+    return [paths[path] for path, answer in answers if answer is True]

@@ -1,0 +1,120 @@
+"""Walks a folder or an archive, and finds the shapes of footage that the settings ask for."""
+
+import os
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from faceloom.curation.footage._composite.names import is_picture, is_playlist
+from faceloom.curation.manifest._finding.archives import drop_unpacked, find_archives, find_top
+from faceloom.curation.manifest._finding.contents import Contents, Place
+from faceloom.curation.manifest._finding.names import UNLISTED, is_companion, is_system_folder, is_video
+from faceloom.curation.manifest._finding.unsuffixed import find_unsuffixed
+from faceloom.curation.manifest._listing import ASK_FOR_SHAPES, ListingConfig
+from faceloom.curation.manifest._survey import Survey
+from faceloom.host._counting import counting
+from faceloom.host._plural import counted
+from faceloom.storage._archives.names import is_archive, name_stem, split_member
+from faceloom.storage.location import _is_url
+
+Skip = Callable[[str], bool]
+_SYSTEM_FOLDER = "a folder in which a NAS, macOS or Windows keeps previews, deleted files or snapshots"
+
+
+def skip_none(_name: str) -> bool:
+    """Enter every folder."""
+    return False
+
+
+def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip = skip_none) -> Contents:
+    """What lies below the absolute ``root``, which may be ``ARCHIVE!``. Raises ``OSError`` if remote storage fails."""
+    root = root.rstrip("/")
+    if (known := (root, listing.all_shapes, listing.frames_fps, skip)) in survey.contents:
+        return survey.contents[known]
+    contents, inside = Contents(root), split_member(root)
+    if inside and not inside[1]:
+        _add_archive(survey, contents, inside[0], "", skip)
+    elif _is_url(root):
+        _add_listed(survey, contents, root, "", skip)
+    else:
+        contents.places = dict(counting(_walk_local(contents, skip), None, "folder"))
+    archives = find_archives(contents)
+    if all_shapes := listing.all_shapes or inside is not None:
+        archives = [path for path in archives if not skip(name_stem(path.rpartition("/")[2]))]
+        survey.open_archives(archives)
+        for place in contents.places.values():
+            place.remove(set(filter(is_archive, place.names)))
+        for archive in archives:
+            folder, _, name = archive.rpartition("/")
+            _add_archive(survey, contents, archive, f"{contents.places[folder].prefix}{name_stem(name)}/", skip)
+    playlists = 0
+    if any(is_playlist(name) or is_picture(name) for place in contents.places.values() for name in place.names):
+        from faceloom.curation.manifest._finding import composites  # loads FFmpeg
+
+        playlists = composites.count_playlists(contents)
+        if all_shapes:
+            composites.add_playlists(survey, contents)
+        composites.add_frames(contents, listing.frames_fps)
+    unsuffixed = find_unsuffixed(survey, contents)
+    if all_shapes:
+        for folder, names in unsuffixed.items():
+            place = contents.places[folder]
+            place.sources |= {name: place.prefix + name for name in names}
+            place.remove(place.sources)
+        if archives:
+            drop_unpacked(survey, contents)
+    elif archives or playlists or unsuffixed:
+        survey.may_hold_more = True
+        counts = (
+            (len(archives), "archive", "archives"),
+            (playlists, "playlist", "playlists"),
+            (sum(map(len, unsuffixed.values())), "video without a suffix", "videos without a suffix"),
+        )
+        contents.notes.append(f"not read: {', '.join(counted(*each) for each in counts if each[0])}; {ASK_FOR_SHAPES}")
+    survey.contents[known] = contents
+    return contents
+
+
+def _add_archive(survey: Survey, contents: Contents, archive: str, prefix: str, skip: Skip) -> None:
+    _add_listed(survey, contents, find_top(survey, archive), prefix, skip)
+    for name, problem in survey.problems[archive]:
+        if not any(is_system_folder(part) or is_companion(part) for part in name.split("/")):
+            contents.leave_out(f"{archive}!/{name}" if name else archive, problem)
+
+
+def _add_listed(survey: Survey, contents: Contents, top: str, prefix: str, skip: Skip) -> None:
+    for folder, names in survey.walk(top):
+        parts = folder[len(top) :].split("/")[1:]
+        if any(map(is_system_folder, parts[:-1])) or any(map(skip, parts)):
+            continue
+        if parts and is_system_folder(parts[-1]):
+            contents.leave_out(f"{folder}/", _SYSTEM_FOLDER)
+        elif names:
+            contents.places[folder] = Place(prefix + "/".join([*parts, ""]), names)
+
+
+def _walk_local(contents: Contents, skip: Skip) -> Iterator[tuple[str, Place]]:
+    """Anything with a video's name counts as a file. Linked folders come last."""
+    walked: set[tuple[int, int]] = set()
+    prefixes, links = [""], deque[str]()
+    while prefixes or links:
+        place = Place(prefixes.pop() if prefixes else links.popleft(), [])
+        folder = f"{contents.root}/{place.prefix}"
+        try:
+            status = Path(folder).stat()
+            if (status.st_dev, status.st_ino) in walked:
+                continue
+            walked.add((status.st_dev, status.st_ino))
+            with os.scandir(Path(folder)) as listed:
+                entries = sorted(listed, key=lambda entry: entry.name)
+            for entry in entries:
+                if is_video(entry.name) or not entry.is_dir():
+                    place.names.append(entry.name)
+                elif is_system_folder(entry.name):
+                    contents.leave_out(f"{folder}{entry.name}/", _SYSTEM_FOLDER)
+                elif not skip(entry.name):
+                    (links if entry.is_symlink() else prefixes).append(f"{place.prefix}{entry.name}/")
+        except OSError as error:
+            contents.leave_out(folder[:-1], f"{UNLISTED} ({error.strerror})")
+        if place.names:
+            yield folder[:-1], place

@@ -1,0 +1,173 @@
+"""Finds the file of a row that is not where the row says: in an archive, without its suffix, or by its name alone."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import NamedTuple
+
+from faceloom.curation.footage._composite.names import split_rate
+from faceloom.curation.manifest._audio_files import is_audio
+from faceloom.curation.manifest._finding.archives import unpack_path
+from faceloom.curation.manifest._finding.contents import Contents
+from faceloom.curation.manifest._finding.names import compose, is_video
+from faceloom.curation.manifest._finding.walking import walk_footage
+from faceloom.curation.manifest._listing import ASK_FOR_FRAMES, ASK_FOR_SHAPES
+from faceloom.curation.manifest._survey import MISSING, Folder, current_survey
+from faceloom.curation.manifest.adapters.entries import Entry, Notice
+from faceloom.curation.manifest.adapters.tree import absolute
+from faceloom.storage._archives.names import is_archive, split_member
+from faceloom.storage.location import _is_url
+
+_OF_TABLES = re.compile(
+    r"(?:.*[_-])?(?:csvs?|annotations?|meta|metadata|labels?|lists?|splits?)|data|train|test|val|valid|validation",
+    re.IGNORECASE,
+)
+_ANY_FOLDER = re.compile(r"^(?:/(?:videos?|clips?|data)(?=/|$))+", re.IGNORECASE)
+_FEW = 8
+
+
+class _Where(NamedTuple):
+    """The folder ``path``: as its keys have it, if its archive were unpacked in place, and from its archive's name on."""
+
+    path: str
+    keyed: str
+    unpacked: str
+    from_archive: str
+
+    def fits(self, written: str) -> bool:
+        if self.keyed.endswith(written) or self.unpacked.endswith(written):
+            return True
+        # A row may also name folders into which the archive was meant to be unpacked.
+        within = re.sub("^/[^/]*", "", self.from_archive)
+        return bool(self.from_archive) and (
+            written.endswith(self.from_archive) or _ANY_FOLDER.sub("", written) == within
+        )
+
+
+class _File(NamedTuple):
+    where: _Where
+    name: str
+
+    @property
+    def path(self) -> str:
+        return f"{self.where.path}/{self.name}"
+
+
+class Elsewhere:
+    """The files around a list in ``folder``. They are looked at only if a row's file is not in its place."""
+
+    def __init__(self, folder: Path) -> None:
+        self._survey, self._folder = current_survey(), absolute(folder)
+        self._given = f"{str(folder).rstrip('/')}/"
+        self._searches = self._survey.listing.all_shapes or split_member(str(folder)) is not None
+        self._lacks_files = self._has_folders = False
+        self._example = ""
+        self._by_folder: dict[str, dict[str, list[_File]]] = {}
+
+    def find(self, path: Path) -> str | None:
+        """Where the file lies that a row calls ``path``. Raises ``ValueError`` if there are several."""
+        text = str(path)
+        if is_remote := _is_url(text):
+            if not self._searches or self._survey.stamp(text)[0] != MISSING:
+                return text
+        elif self._survey.stamp(text)[0] >= 0:
+            if is_video(text) or not path.is_dir():
+                return text
+            self._has_folders = True
+            return (self._search(text) if self._survey.listing.frames_fps else None) or text
+        if split_rate(text):
+            return text
+        self._lacks_files = self._survey.may_hold_more = True
+        if self._searches and (found := self._search(text)):
+            self._example = self._example or f"{text.removeprefix(self._given)} is {found}"
+            return found
+        return text if is_remote and not self._survey.problems else None  # without archives, it fails in the ledger
+
+    def explain_absence(self) -> str:
+        """Why :meth:`find` gave None."""
+        if self._searches and self._survey.problems:
+            return f"is in no folder or archive below {self._contents.root}; if you download more, run this again"
+        return "does not exist; paths are relative to the folder of the list"
+
+    def report(self) -> Iterator[Entry]:
+        """What there is to say after the last row."""
+        if self._example:
+            yield Notice(f"files were found by name: {self._example}")
+        if self._has_folders and not self._survey.listing.frames_fps:
+            yield Notice(f"some rows name folders; {ASK_FOR_FRAMES}")
+        if self._lacks_files and self._searches:
+            yield from self._contents.left_out
+        elif self._lacks_files and any(map(is_archive, (self._survey.list_folder(self._given[:-1]) or Folder()).names)):
+            yield Notice(f"not read: the archives beside the list; {ASK_FOR_SHAPES}")
+
+    def _search(self, path: str) -> str | None:
+        """The folders that a row names may be fewer or more than those of the file, but never contradict them."""
+        place = path.rpartition("/")[0]
+        written, _, name = re.sub(r"^(?:\.\./|/)*", "/", compose(path.removeprefix(self._given))).rpartition("/")
+        files = self._by_name.get(_stem(name), [])
+        if len(files) > _FEW:  # every shard may have a 000000.mp4
+            last = written.rpartition("/")[2]
+            files = self._group_by_folder(_stem(name)).get(last, []) if last else files
+        exact: list[str] = []
+        fitting: list[str] = []
+        for file in files:
+            if (compose(file.name) != name) if is_video(name) or is_audio(name) else is_audio(file.name):
+                continue
+            if written in (file.where.keyed, file.where.unpacked) or file.where.path == place:
+                exact.append(file.path)
+            # If videos lie where the row says, its own was deleted, and a loose namesake is another one.
+            elif file.where.fits(written) and (file.where.from_archive or place not in self._with_videos):
+                fitting.append(file.path)
+            if len(exact) > 1 or (len(fitting) > 1 and not written):
+                break
+        found = exact if written and exact else exact + fitting
+        if len(found) > 1:
+            raise ValueError("fits several files; write its archive or folder before it, as in part1/NAME.mp4")
+        return found[0] if found else None
+
+    def _group_by_folder(self, stem: str) -> dict[str, list[_File]]:
+        if stem not in self._by_folder:
+            self._by_folder[stem] = defaultdict(list)
+            for file in self._by_name[stem]:
+                for last in {each.rpartition("/")[2] for each in (file.where.keyed, file.where.unpacked)}:
+                    self._by_folder[stem][last].append(file)
+        return self._by_folder[stem]
+
+    @cached_property
+    def _contents(self) -> Contents:
+        """Of the list's folder. If that is one for tables, such as OpenVid's ``data/train``, of the dataset's folder."""
+        folder, contents = self._folder, Contents(str(self._folder))
+        with suppress(OSError):  # remote storage may refuse
+            for _ in range(3):
+                contents = walk_footage(self._survey, str(folder), self._survey.listing)
+                has_videos = any(any(place.list_videos()) for place in contents.places.values())
+                if has_videos or not _OF_TABLES.fullmatch(folder.name) or folder.parent in (Path("/"), Path.home()):
+                    break
+                folder = folder.parent
+        return contents
+
+    @cached_property
+    def _with_videos(self) -> set[str]:
+        return {folder for folder, place in self._contents.places.items() if any(place.list_videos())}
+
+    @cached_property
+    def _by_name(self) -> dict[str, list[_File]]:
+        found, root = defaultdict(list), self._contents.root
+        for folder, place in self._contents.places.items():
+            keyed, unpacked = compose(f"/{place.prefix}"[:-1]), compose(unpack_path(folder).removeprefix(root))
+            inside = split_member(folder)
+            above = compose(inside[0].rpartition("/")[0].removeprefix(root)) if inside else keyed
+            where = _Where(folder, keyed, unpacked, keyed.removeprefix(above))
+            for name, key in (*place.list_videos(), *((name, name) for name in place.names if is_audio(name))):
+                short = compose(key.rpartition("/")[2])
+                is_folder = f"{key}/" == place.prefix  # of frames
+                own = _Where(folder, *(each.rpartition("/")[0] for each in where[1:])) if is_folder else where
+                found[_stem(short)].append(_File(own, name))
+        return found
+
+
+def _stem(name: str) -> str:
+    return name.rpartition(".")[0] if is_video(name) or is_audio(name) else name

@@ -1,0 +1,234 @@
+"""Archives, playlists, frames and videos without a suffix are listed as their plain forms would be."""
+
+import io
+import shutil
+import tarfile
+import zipfile
+from pathlib import Path
+
+import av
+import pyarrow.parquet as pq
+import pytest
+
+from faceloom.building._footage import list_footage
+from faceloom.building._neighbours.run import Neighbours
+from faceloom.curation.manifest._beside import BesideConfig
+from faceloom.curation.manifest._listing import PLAIN, ListingConfig
+from faceloom.curation.manifest._stamps import MISSING, UNKNOWN, read_stamps
+from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest.adapters.table import FOLDER, LIST, RAVDESS
+from faceloom.curation.manifest.ingest import ingest
+from faceloom.errors import UserError
+from faceloom.storage.location import location
+from tests.s3 import BUCKET, error
+
+ALL = ListingConfig(all_shapes=True, frames_fps=25)
+MP4 = b"\0\0\0\x18ftypisom"
+PLAYLIST = "#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXTINF:2,\n0.ts\n#EXTINF:2,\n1.ts\n#EXT-X-ENDLIST\n"
+FRAMES = {f"take/{number:04}.png": "png" for number in range(16)}
+TALKS = {
+    "a.mp4": "a",
+    "a.txt": "a man",
+    "a.m4a": "sound",
+    "a.info.json": '{"license": "CC0"}',
+    "copy.mp4": "a",
+    "x/cafe\u0301.mov": "bb",
+    "x/bare": MP4,
+    "x/bare.txt": "bare",
+    "x/audio.wav": "",
+    "README": "text",
+    "._a.mp4": "",
+    "__MACOSX/b.mp4": "",
+    ".git/lfs/ab": MP4,
+    "xaa": MP4,
+    "xab": "rest",
+    "h/t.m3u8": PLAYLIST,
+    "h/0.ts": "0",
+    "h/1.ts": "1",
+    "i/t.m3u8": PLAYLIST,
+    "i/0.ts": "2",
+    "i/1.ts": "3",
+    "take.txt": "frames",
+    **FRAMES,
+}
+
+
+def pack(name, content):
+    """A dictionary becomes an archive."""
+    if not isinstance(content, dict):
+        return content.encode() if isinstance(content, str) else content
+    out, files = io.BytesIO(), {member: pack(member, data) for member, data in content.items()}
+    if name.endswith(".zip"):
+        with zipfile.ZipFile(out, "w") as archive:
+            for member, data in files.items():
+                archive.writestr(member, data)
+    else:
+        with tarfile.open(fileobj=out, mode="w:gz" if name.endswith("gz") else "w") as archive:
+            for member, data in files.items():
+                info = tarfile.TarInfo(member)
+                info.size = len(data)
+                archive.addfile(info, io.BytesIO(data))
+    return out.getvalue()
+
+
+def write(folder, files):
+    for name, content in files.items():
+        if isinstance(folder, Path):
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(pack(name, content))
+    return folder
+
+
+class Listed:
+    """What a build knows before it decodes anything."""
+
+    def __init__(self, footage, tmp_path, listing=ALL, dataset=None):
+        manifest, beside = tmp_path / "listed.parquet", BesideConfig(captions=True, downloads=True)
+        with surveying(dataset) as survey:
+            lines = list_footage(footage, manifest, (), listing)
+            neighbours = Neighbours(footage, manifest, beside, is_manifest=False, listing=listing)
+            self.rows = {row["source_key"]: row for row in pq.read_table(manifest).to_pylist()}
+            self.stamps = dict(zip(self.rows, read_stamps(self.column("path").values()).tolist(), strict=True))
+            survey.answers.store()
+        self.told = "\n".join([*lines, *neighbours.lines()])
+        self.captions = {key: location(path).read_text() for (_, key), path in neighbours._captions.items() if path}
+
+    def column(self, name):
+        return {key: row[name] for key, row in self.rows.items() if row[name]}
+
+    def read(self, name="path"):
+        return {key: location(path).read_text() for key, path in self.column(name).items()}
+
+
+@pytest.fixture
+def listed(tmp_path):
+    return lambda files, given="", listing=ALL: Listed(write(tmp_path / "in", files) / given, tmp_path, listing)
+
+
+@pytest.mark.parametrize(("name", "top"), [("talks.zip", ""), ("talks.tar", "talks/"), ("talks.tar.gz", "./talks/")])
+def test_an_archive_is_its_folder(listed, name, top):
+    packed = listed({name: {top + key: data for key, data in TALKS.items()}}, name)
+    below = listed({})
+    loose = listed({f"talks/{key}": data for key, data in TALKS.items()}, "talks")
+    assert packed.column("clip_id") == loose.column("clip_id")
+    for found in (packed, loose):
+        assert [*found.rows] == ["a.mp4", "copy.mp4", "h/t.m3u8", "i/t.m3u8", "take", "x/bare", "x/café.mov"]
+        assert found.captions == {"a.mp4": "a man", "x/bare": "bare", "take": "frames"}
+        assert (found.read("audio_path"), found.column("duplicate_of")) == ({"a.mp4": "sound"}, {"copy.mp4": "a.mp4"})
+        assert found.rows["a.mp4"]["licence"] == "CC0"
+        assert [size for size, version in found.stamps.values() if version] == [1, 1, *[UNKNOWN] * 3, 12, 2]
+        assert read_stamps(found.column("path").values()).tolist() == [*found.stamps.values()]
+    both = listed({})
+    assert both.column("clip_id") == below.column("clip_id")
+    assert "7 in all: it is also there unpacked" in both.told
+
+
+def test_shards_may_repeat_names_and_bad_ones_are_named(listed):
+    whole = pack(".zip", {"b.mp4": "split"})
+    files = {"0.tar": {"a.mp4": "0"}, "1.tar": {"a.mp4": "1", "in.zip": {}}, "cut.zip": whole[:40]}
+    files |= {"p2_partaa": whole[:50], "p2_partab": whole[50:], "out/shards/part-00000.base.tar": {"s.mp4": "ours"}}
+    files |= {"here.zip": {"v/c.mp4": "c", "v/d.mp4": "d"}, "v/c.mp4": "c"}
+    found = listed(files)
+    assert found.read() == {"0/a.mp4": "0", "1/a.mp4": "1", "p2/b.mp4": "split", "v/c.mp4": "c", "here/v/d.mp4": "d"}
+    assert "cut.zip: is cut off" in found.told
+    assert "1.tar!/in.zip: is an archive inside" in found.told
+    assert "not used" not in found.told
+    with pytest.raises(UserError, match="is cut off"):
+        listed({}, "cut.zip")
+
+
+def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):
+    with pytest.raises(UserError, match=r"--set listing\.frames_fps=25"):
+        listed(FRAMES, listing=PLAIN)
+    files = {"p.zip": {"a.mp4": ""}, "bare": MP4, "t.m3u8": PLAYLIST, "0.ts": "0", "captions/0.txt": "a man"}
+    found = listed(files, listing=PLAIN)
+    assert ([*found.rows], found.captions) == (["0.ts"], {})
+    assert "1 archive, 1 playlist, 1 video without a suffix; add --set listing.all_shapes=true" in found.told
+
+
+def test_ingest_opens_archives_if_asked_or_if_there_is_nothing_else(tmp_path, run):
+    take, out = "01-01-01-01-01-01-01.mp4", tmp_path / "m.parquet"
+    root = write(tmp_path / "in", {"Video_Speech_Actor_01.zip": {f"Actor_01/{take}": "a"}, "l.csv": f"video\n{take}\n"})
+    assert [ingest(*each, out).clips for each in ((FOLDER, root), (RAVDESS, root), (LIST, root / "l.csv"))] == [1, 1, 1]
+    write(root, {"b.mp4": "b", **FRAMES})
+    assert ingest(FOLDER, root, out).clips == 1
+    assert "3 clips" in run("ingest", "folder", "--root", root, "--out", out, "--all-shapes", "--frames-fps", "25")[1]
+
+
+@pytest.mark.parametrize("form", ["mp4", "mov", "matroska", "avi", "mpegts", "mpeg", "asf"])
+def test_a_video_is_known_by_its_content(listed, form):
+    with av.open(out := io.BytesIO(), "w", format=form) as container:
+        stream = container.add_stream("mpeg2video", 25, width=64, height=64)
+        for frame in [*(av.VideoFrame.from_bytes(bytes(64 * 64 * 4), 64, 64) for _ in range(5)), None]:
+            container.mux(stream.encode(frame))
+    files = {"video": out.getvalue(), "photo": b"\0\0\0\x18ftypheic", "empty": "", "text": "G" * 2000}
+    assert [*listed(files).rows] == [*listed({}, "video").rows] == ["video"]
+
+
+@pytest.mark.parametrize(
+    ("files", "given"),
+    [
+        ({"videos/1.mp4": "", "caption/1.txt": "right"}, ""),
+        ({"videos/1.mp4": "", "caption/1.txt": "right"}, "videos"),
+        ({"videos/1.mp4": "", "caption/1.txt": "right", "l.csv": "video\nvideos/1.mp4"}, "l.csv"),
+        ({"videos/1.mp4": "", "videos/1.txt": "right", "caption/1.txt": "wrong"}, ""),
+        ({"a_clips/x/1.mp4": "", "a_Prompts/x/1.txt": "right", "a_Prompts/y/1.txt": "", "b_prompts/x/1.txt": ""}, ""),
+        ({"all.tgz": {"d/videos/1.mp4": "", "d/caption/1.txt": "right"}}, "all.tgz"),
+        ({"videos.tgz": {"videos/1.mp4": ""}, "caption.tgz": {"1.txt": "right"}}, "videos.tgz"),
+        ({"part1.tar": {"videos/1.mp4": ""}, "rest.zip": {"captions/1.txt": "right"}}, ""),
+        ({"0.tar": {"videos/1.mp4": "", "caption/1.txt": "right"}, "1.tar": {"videos/1.mp4": ""}}, ""),
+        ({"videos/1.mp4": "", "clips/1.mp4": "", "clips/2.mp4": "", "text/1.txt": "", "text/2.txt": "right"}, ""),
+    ],
+)
+def test_captions_may_have_their_own_folder(listed, files, given):
+    assert [*listed(files, given).captions.values()] == ["right"]
+
+
+def test_rows_find_their_members_and_nothing_is_guessed(listed):
+    wanted = {"a.mp4": "a", "p1/same.mp4": "1", "video/b": "b", "clips/p2/f6/hash": MP4.decode(), "loose.mp4": "l"}
+    rows = [*wanted, "same.mp4", "p3/a.mp4", "a.mov", *(f"{number}.mp4" for number in range(50))]
+    files = {
+        "download/p1.zip": {"a.mp4": "a", "a.txt": "a man", "b.mp4": "b", "same.mp4": "1", "loose.mp4": "l"},
+        "download/p2.tar": {"same.mp4": "2", "f6/hash": MP4},
+        "video/loose.mp4": "l",
+        "data/train/l.csv": "\n".join(["video", *rows]),
+    }
+    found = listed(files, "data/train/l.csv")
+    assert (found.read(), found.captions) == (wanted, {"a.mp4": "a man"})
+    assert "'same.mp4': fits several files" in found.told
+    assert "52 in all: is in no folder or archive" in found.told
+
+
+def test_rows_may_name_ids_members_audio_and_frames(listed):
+    table = "video,audio\nabcdefghijk,s.wav\np.zip!/b.mp4,\ntake,\nv/gone.mp4,\n"
+    files = {"p.zip": {"abcdefghijk.mp4": "", "b.mp4": "", "s.wav": "s"}, "v/x.mp4": "", "old/v/gone.mp4": ""}
+    found = listed({"l.csv": table, **files, **FRAMES}, "l.csv")
+    paths = [path.rpartition("/in/")[2] for path in found.column("path").values()]
+    assert paths == ["p.zip!/abcdefghijk.mp4", "p.zip!/b.mp4", "take/{n}.png@25fps"]
+    assert found.read("audio_path") == {"p/abcdefghijk.mp4": "s"}
+
+
+def test_a_stamp_changes_with_any_file_of_its_source(listed, tmp_path):
+    before = listed(TALKS | {"p.zip": {"m.mp4": "m", "n.mp4": "n"}})
+    after = listed({"h/1.ts": "new", "take/0003.png": "other", "p.zip": {"m.mp4": "m", "n.mp4": "o"}})
+    assert [key for key in before.stamps if before.stamps[key] != after.stamps[key]] == ["h/t.m3u8", "p/n.mp4", "take"]
+    shutil.rmtree(tmp_path / "in")
+    assert set(read_stamps(before.column("path").values())["size"]) == {MISSING}
+
+
+def test_remote_footage_is_listed_once_and_not_opened_again(s3, tmp_path):
+    files = {"a.mp4": "a", "0.tar": {"b.mp4": "bb"}, "bare": MP4, "h/t.m3u8": PLAYLIST, "h/0.ts": "0", "h/1.ts": "1"}
+    root = write(location(f"s3://{BUCKET}/in"), files | {"l.csv": "video\na.mp4\nb.mp4\nc.mp4"})
+    (tmp_path / "dataset/catalogue").mkdir(parents=True)
+    first = Listed(root, tmp_path, dataset=tmp_path / "dataset")
+    assert [*first.rows] == ["0/b.mp4", "a.mp4", "bare", "h/t.m3u8"]
+    opened, pages = s3.count(r"/in/\w"), s3.count("max-keys=1000")
+    assert Listed(root, tmp_path, dataset=tmp_path / "dataset").stamps == first.stamps
+    assert (s3.count(r"/in/\w"), s3.count("max-keys=1000")) == (opened, pages + 1)
+    assert read_stamps(first.column("path").values()).tolist() == [*first.stamps.values()]
+    assert Listed(root / "l.csv", tmp_path).read() == {"a.mp4": "a", "b.mp4": "bb"}
+    asked = s3.count("")
+    assert set(read_stamps(f"{root}/{number}/a.mp4" for number in range(500))["size"]) == {MISSING}
+    assert s3.count("") - asked < 60
+    with s3.fault("", error("403 Forbidden", "AccessDenied")):
+        assert set(read_stamps(first.column("path").values())["size"]) == {UNKNOWN}
