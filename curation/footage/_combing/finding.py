@@ -5,18 +5,35 @@ later field is brighter where the picture gets brighter, and darker where it get
 """
 
 from collections.abc import Iterable
+from math import comb
 from typing import NamedTuple
 
 import av
-import cv2
 import numpy as np
 
-_COLUMNS = 160
-_LEAST_ROWS = 16
-_MOVING = 5.0  # levels of 255
-_ENOUGH_CELLS = 60
-_SMOOTH = cv2.getGaussianKernel(13, 1.8, cv2.CV_32F)
-_OF_TOP, _OF_BOTTOM = (taps / taps.sum() for taps in (_SMOOTH[::2], _SMOOTH[1::2]))
+_COLUMNS, _ROWS = 128, 9
+"""A cell is one pixel wide. Its height is odd, so that what fine detail adds to either field cancels out."""
+_TAPS = np.array([[comb(_ROWS - 1, row) * (row % 2 == odd) for row in range(_ROWS)] for odd in (0, 1)], np.float32) / 128
+_MOVING = 4.0  # levels of 255
+_ENOUGH_CELLS = 12
+_STRIPED = 3
+_ODDS = 1.5
+"""How much more a cell counts that contradicts a lead."""
+
+_LEAST_LEAD, _MOST_LEAD = 0.01, 0.25
+"""Progressive frames have a lead of 0, and interlaced ones of 0.5. Compression blurs all but the strongest combs."""
+_CLEAR_LEAD = 0.05
+_SWITCH = 0.5
+"""The cost of a change of kind or cadence, in leads."""
+_DOUBT = 0.002
+"""The cost of each frame that contradicts its flag. It decides where nothing moves."""
+_MOST_GAP = 0.03
+"""Fields that are further apart are not of one picture, or an encoder has mixed them. Weaving them would leave combs."""
+_NEAR, _LEAST_REPEATS = 15, 3  # frames
+
+_KINDS, _THEN = ".t..rt.", (0, 1, 3, 4, 5, 6, 2)
+"""The kinds of frames: progressive, interlaced, and the five of telecine. And which kind follows each."""
+_REPEATS_FIRST, _REPEATS_SECOND = 4, 6  # the kinds that have a field of the frame before
 
 
 class Step(NamedTuple):
@@ -34,19 +51,17 @@ class Step(NamedTuple):
 
 
 def split_fields(frame: av.VideoFrame) -> np.ndarray:
-    """The luma of the top and the bottom field at the same few places, float32 ``[2, N]`` in levels of 255."""
-    if frame.height < _LEAST_ROWS:
-        return np.zeros((2, 0), np.float32)
-    if not (frame.format.is_planar and frame.format.name.startswith("yuv")) or frame.format.is_big_endian:
-        frame = frame.reformat(format="gray", threads=1)
-    bits, plane = frame.format.components[0].bits, frame.planes[0]
-    if plane.line_size < 0:
-        return np.zeros((2, 0), np.float32)
-    luma = np.frombuffer(plane, np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
-    luma = luma[: frame.height // 2 * 2, : frame.width : max(1, frame.width // _COLUMNS)]
-    scale = np.array([2.0 ** (8 - bits)], np.float32)
-    fields = (cv2.sepFilter2D(luma[at::2], cv2.CV_32F, scale, taps) for at, taps in enumerate((_OF_TOP, _OF_BOTTOM)))
-    return np.stack([field[3:-3:3] for field in fields]).reshape(2, -1)
+    """The luma of the top and the bottom field at the same few places, float32 ``[2, h, w]`` in levels of 255."""
+    layout = frame.format
+    if not (layout.is_planar and layout.name.startswith("yuv")) or layout.is_big_endian or frame.planes[0].line_size < 0:
+        frame = frame.reformat(format="gray16le", threads=1)
+    bits, bands = frame.format.components[0].bits, frame.height // _ROWS
+    luma = np.frombuffer(frame.planes[0], np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
+    luma = luma[: bands * _ROWS, : frame.width : max(1, frame.width // _COLUMNS)]
+    # These sums are exact, so every machine gets the same.
+    fields: np.ndarray = _TAPS / 2 ** (bits - 8) @ luma.astype(np.float32).reshape(bands, _ROWS, luma.shape[1])
+    fields[1::2] = fields[1::2, ::-1]
+    return fields.swapaxes(0, 1).copy()
 
 
 def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
@@ -54,23 +69,33 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     if before.shape != now.shape:
         return Step()
     change = now - before
-    both = change[0] + change[1]
-    sides = []
-    for sign in (1, -1):
-        cells = np.flatnonzero(sign * both > 2 * _MOVING)
-        if not len(cells):
-            return Step()
-        (top, bottom), (old_top, old_bottom) = now.take(cells, 1), before.take(cells, 1)
-        motion = np.abs(change.take(cells, 1)).max(axis=0)
-        gaps = sign * np.array([bottom - top, old_bottom - old_top, top - old_bottom, bottom - old_top])
-        sides.append([min(1, len(cells) / _ENOUGH_CELLS), *gaps.clip(-motion, motion).sum(axis=1) / motion.sum()])
-    # Only what brightening and darkening agree on counts. At the edges of moving stripes they disagree.
-    return Step(*np.median([*sides, Step()], axis=0).tolist())
+    both, motion = change[0] + change[1], np.abs(change).max(axis=0)
+    # Fields that differ by more than the motion explains show stripes.
+    stripes = np.maximum(np.abs(now[0] - now[1]), np.abs(before[0] - before[1]))
+    cells = np.flatnonzero((np.abs(both) > 2 * _MOVING) & (stripes < _STRIPED * motion))
+    sign, motion = np.sign(both.take(cells)), motion.take(cells)
+    # Only what brightening and darkening cells agree on counts, in even and in odd rows. Fine patterns make them disagree.
+    groups = 2 * (cells // now.shape[2] % 2) + (sign > 0)
+    if not (fewest := np.bincount(groups, minlength=4).min()):
+        return Step()
+    top, bottom, old_top, old_bottom = (sign * field.take(cells) for field in (*now, *before))
+    total = np.bincount(groups, motion)
+
+    def agreed(lead: np.ndarray) -> float:
+        ahead, behind = (np.bincount(groups, np.maximum(each, 0)) / total for each in (lead, -lead))
+        return float(max(0, min(ahead - _ODDS * behind)) - max(0, min(behind - _ODDS * ahead)))
+
+    # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
+    leads = bottom - top, old_bottom - old_top
+    least, most = sorted([0, agreed(leads[0] + leads[1])])
+    shares = (min(max(agreed(lead), least), most) if least or most else 0 for lead in leads)
+    gaps = (float(gap.sum(dtype=float) / total.sum()) for gap in (top - old_bottom, bottom - old_top))
+    return Step(min(1.0, fewest / _ENOUGH_CELLS), *shares, *gaps)
 
 
 def is_suspect(steps: Iterable[Step]) -> bool:
     """Whether these few steps give reason to look at all frames."""
-    return abs(sum(step.weight * (step.lead + step.lead_before) for step in steps)) > 0.6
+    return abs(sum(step.weight * (step.lead + step.lead_before) for step in steps)) > 2 * _CLEAR_LEAD
 
 
 def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> str:
@@ -84,46 +109,39 @@ def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> st
     return _choose_letters(steps, flagged)
 
 
-class _State(NamedTuple):
-    """A kind of frame, top field first: its ``step`` (lead, lead before, top gap), and the number of the kind after it."""
-
-    letter: str
-    step: tuple[float, float, float]
-    then: int
-
-
-_STATES = (
-    _State(".", (0, 0, 0.9), 0),  # progressive
-    _State("t", (0.35, 0.35, 0.55), 1),  # interlaced
-    _State("T", (0.6, 0.6, 0.1), 2),  # film whose fields are paired wrongly
-    _State(".", (0, 0, 0.9), 4),  # the five frames of telecine
-    _State(".", (0, 0, 0.9), 5),
-    _State("r", (0.8, 0, 0.1), 6),
-    _State("T", (0.6, 0.6, 0.1), 7),
-    _State(".", (0, 0.8, 0.1), 3),
-)
-_SWITCH = 1.5
-"""The cost of a change of kind or cadence, in squared errors of steps."""
-_DOUBT = 0.002
-"""The cost of each frame that contradicts its flag. It decides where nothing moves."""
-
-
 def _choose_letters(steps: np.ndarray, flagged: np.ndarray) -> str:
     """The letters that explain ``steps[N, 5]`` best, with few changes of kind. So a pause changes nothing."""
-    weight, lead, lead_before, top_gap, bottom_gap = steps.T
-    seen = np.array([[lead, lead_before, top_gap], [-lead, -lead_before, bottom_gap]]).transpose(2, 0, 1)
-    costs = weight[:, None, None] * ((seen[:, :, None] - [state.step for state in _STATES]) ** 2).sum(axis=3)
-    costs[:, :, 0] += np.where(flagged, _DOUBT, -_DOUBT)[:, None]
-    costs[0, :, 1:] += 0 if flagged[0] else _SWITCH / 2
-    then = [state.then + order * len(_STATES) for order in (0, 1) for state in _STATES]
-    orders, kinds = np.divmod(_cheapest_path(costs.reshape(len(steps), -1), then), len(_STATES))
-    letters: list[str] = []
-    for at, (order, kind) in enumerate(zip(orders, kinds, strict=True)):
-        letter = _STATES[kind].letter
-        if letter in "rT" and not at:
-            letter = "t"
-        letters.append({".": "k" if flagged[at] else ".", "t": "tb"[order], "T": "TB"[order], "r": "r"}[letter])
-    return "".join(letters)
+    # Each of these has a column for top field first, and one for bottom field first.
+    weight, lead, lead_before, gap = steps[:, :1], steps[:, 1:2] * [1, -1], steps[:, 2:3] * [1, -1], steps[:, 3:]
+    combed, was_combed = (weight * (each.clip(-_MOST_LEAD, _MOST_LEAD) - _LEAST_LEAD) for each in (lead, lead_before))
+    combed[:-1] += was_combed[1:]
+
+    costs = -combed[..., None] * [letter != "." for letter in _KINDS]
+    for kind, surplus in (_REPEATS_FIRST, lead - lead_before), (_REPEATS_SECOND, lead_before - lead):
+        costs[..., kind] -= weight * (np.minimum(surplus, _MOST_LEAD) - _CLEAR_LEAD) / 2
+    # A flag is believed on weaker evidence, on which the cells need not agree.
+    costs[flagged, :, 1:] -= (weight * (gap[:, ::-1] - gap - _CLEAR_LEAD).clip(0, _MOST_LEAD))[flagged, :, None]
+    costs[flagged, :, 1] -= _DOUBT
+    costs[~flagged, :, 0] -= _DOUBT
+    costs[0, :, int(flagged[0])] -= _SWITCH / 2
+    then = [kind + order * len(_KINDS) for order in (0, 1) for kind in _THEN]
+    orders, kinds = np.divmod(_cheapest_path(costs.reshape(len(steps), -1), then), len(_KINDS))
+
+    letters, chosen = np.array([*_KINDS])[kinds], (np.arange(len(steps)), orders)
+    # An edit or an encoder may leave combs where the cadence has none.
+    letters[(letters == ".") & (kinds > 0) & (combed[chosen] > _CLEAR_LEAD)] = "t"
+    repeats = letters == "r"
+    # A repeat needs a picture before it, and a cadence around it.
+    letters[repeats & (np.append(True, repeats[:-1]) | (_sum_near(repeats) < _LEAST_REPEATS))] = "t"
+    apart = (letters == "t") * weight[:, 0] * (gap[chosen] - _MOST_GAP)
+    fits = (apart < _MOST_GAP) & (_sum_near(apart) < -_MOST_GAP / 2)
+    letters[1:][(fits & (letters == "t"))[1:]] = "T"
+    letters[(letters == ".") & flagged] = "k"
+    return "".join(np.where(orders, [*"".join(letters).replace("t", "b").replace("T", "B")], letters))
+
+
+def _sum_near(values: np.ndarray) -> np.ndarray:
+    return np.convolve(values, np.ones(2 * _NEAR + 1))[_NEAR:-_NEAR]
 
 
 def _cheapest_path(costs: np.ndarray, then: list[int]) -> list[int]:

@@ -10,7 +10,7 @@ import numpy as np
 
 from faceloom.curation.footage.fields import _finished, _graph
 
-_NEEDS = {".": (0,), "k": (0,), "r": (-1,), "T": (0, -1), "B": (-1, 0), "t": (-1, 0, 1), "b": (-1, 0, 1)}
+_NEEDS = {".": (0,), "k": (0,), "r": (0,), "T": (0, -1), "B": (-1, 0), "t": (-1, 0, 1), "b": (-1, 0, 1)}
 """The frames from which one with this letter is made, counted from it, in the order in which its filters take them."""
 _WEAVE = "setfield=tff", "separatefields", "select=not(mod(n,3))", "weave=top"
 _FILTERS = {"T": _WEAVE, "B": _WEAVE, "t": ("bwdif=send_frame:tff:all",), "b": ("bwdif=send_frame:bff:all",)}
@@ -64,8 +64,8 @@ class Combing:
 
     def needs(self, index: int) -> list[int]:
         """The frames that frame ``index`` is made of. None is outside the span, where the file may be damaged."""
-        steps, span = _NEEDS[self.letters[index - self.start]], self.span
-        return [next(at for at in (index + step, index - step, index) if at in span) for step in steps]
+        index, letter = self._shown(index)
+        return [next(at for at in (index + step, index - step, index) if at in self.span) for step in _NEEDS[letter]]
 
     def repair(
         self, stored: Iterable[tuple[int, av.VideoFrame]], wanted: Sequence[int]
@@ -78,7 +78,13 @@ class Combing:
             while pending and max(needed := self.needs(pending[0])) <= number:
                 index = pending.popleft()
                 if all(at in near for at in needed):
-                    yield index, _filter([near[at] for at in needed], self.letters[index - self.start])
+                    yield index, _filter([near[at] for at in needed], self._shown(index)[1])
+
+    def _shown(self, index: int) -> tuple[int, str]:
+        """The number and the letter of the frame that is shown as frame ``index``."""
+        if index > self.start and self.letters[index - self.start] == "r":
+            index -= 1
+        return index, self.letters[index - self.start]
 
 
 def _filter(frames: Sequence[av.VideoFrame], letter: str) -> av.VideoFrame:

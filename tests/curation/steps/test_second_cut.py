@@ -31,7 +31,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.storage import _table_bytes, make_folder
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
-from tests import videos
+from tests import combs, videos
 from tests.curation.datasets import record_of
 
 SETTINGS = [
@@ -331,3 +331,26 @@ def test_hand_searches_of_new_windows_share_one_decoding_pass(first):
 
     assert all("hand_share" in each.statistics for each in again.decisions)
     assert again.calls == {"passes": 1}
+
+
+DECOMB = "video.decomb=true", "edits.find=true"
+
+
+def test_a_clean_source_is_reused_when_combs_are_looked_for(first, tmp_path):
+    second = cut(first.clip, "video.decomb=true", reuse=first.root)
+    assert (second.samples, second.calls["encoded"]) == (first.cut.samples, 0)
+    commit(second, tmp_path / "second")
+    assert not cut(first.clip, "video.decomb=true", reuse=tmp_path / "second").calls["passes"]
+
+
+def test_reuse_brings_no_combs_back(man, tmp_path):
+    woven = combs.weave(man, combs.pair_fields("telecine", 32))
+    clip = Clip("set", "talk", str(videos.write(tmp_path / "talk.mp4", woven, rate=30)))
+    combed, fresh = cut(clip, DECOMB[1]), cut(clip, *DECOMB)
+    assert fresh.decisions[0].statistics["combed_share"] == pytest.approx(0.4)
+    assert fresh.samples != combed.samples
+    for name, earlier, encoded in ("combed", combed, len(fresh.samples)), ("fresh", fresh, 0):
+        commit(earlier, tmp_path / name)
+        again = cut(clip, *DECOMB, reuse=tmp_path / name)
+        assert (again.content, again.calls["encoded"]) == (fresh.content, encoded)
+    assert cut(clip, DECOMB[1], reuse=tmp_path / "fresh").content == combed.content

@@ -1,0 +1,33 @@
+"""Makes combed footage, and finds its combing as curation does."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+
+from faceloom.curation._analyse.combs import decide_decombed
+from faceloom.curation._analyse.parts import Part, parts_of
+from faceloom.curation._analyse.store import Store
+from faceloom.curation.footage.video import VideoConfig, probe
+from faceloom.curation.manifest.clips import Clip
+
+_FIELDS = {"progressive": [2], "interlaced": [1], "shifted": [2], "telecine": [2, 3]}
+
+
+def pair_fields(kind: str, pictures: int) -> np.ndarray:
+    """Which of so many ``pictures`` the earlier and the later field of each frame show, ``[N, 2]``."""
+    fields = np.repeat(np.arange(pictures), np.resize(_FIELDS[kind], pictures))[int(kind == "shifted") :]
+    return fields[: len(fields) // 2 * 2].reshape(-1, 2)
+
+
+def weave(pictures: np.ndarray, pairs: np.ndarray, bottom_first: bool = False) -> Sequence[np.ndarray]:
+    """The frames with these ``pairs`` of fields."""
+    frames, later = pictures[pairs[:, 0]], slice(1 - bottom_first, None, 2)
+    frames[:, later] = pictures[pairs[:, 1], later]
+    return list(frames)
+
+
+def find_parts(path: Path) -> Sequence[Part]:
+    """The parts of the whole file, with their combing."""
+    parts = parts_of(Clip("set", "talk", str(path)), probe(str(path)), VideoConfig())
+    return decide_decombed(parts, Store("talk"), lambda found: found, decomb=True, watched=False)

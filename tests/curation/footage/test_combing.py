@@ -1,0 +1,138 @@
+"""Combing is found in the picture and removed, and stripes are not."""
+
+import json
+from fractions import Fraction
+
+import av
+import cv2
+import numpy as np
+import pytest
+
+from faceloom.curation._analyse.combs import decombed
+from faceloom.curation.exports._timeline import as_curated, shown_frames
+from faceloom.curation.footage._combing.finding import find_letters
+from faceloom.curation.footage.video import FrameReader, probe
+from tests import videos
+from tests.combs import find_parts, pair_fields, weave
+from tests.curation.footage.test_ways import orient, top_first
+
+FLAGGED = {"picture": top_first, "pixel_format": "yuv420p", "options": {"flags": "+ildct+ilme", "x264-params": "tff=1"}}
+
+
+def write(folder, frames, **how):
+    lossless = {"pixel_format": "yuv444p", "options": {"crf": "0", "preset": "ultrafast"}}
+    return videos.write(folder / "x.mp4", frames, rate=Fraction(30000, 1001), **lossless | how)
+
+
+def read(probed, indices=None):
+    return np.stack([*FrameReader(probed).frames(range(len(probed.pts_s)) if indices is None else indices)])
+
+
+def found(path):
+    return find_parts(path)[0].probed
+
+
+def combs(frames, truth):
+    """The strongest error that alternates from line to line, in levels."""
+    error = frames[..., 1].astype(np.float32) - truth[..., 1]
+    return max(np.abs(cv2.blur(each[::2] - each[1::2], (8, 6))[3:-3]).max() for each in error)
+
+
+@pytest.mark.parametrize("bottom_first", [False, True])
+@pytest.mark.parametrize("kind", ["interlaced", "shifted", "telecine"])
+@pytest.mark.parametrize(
+    "how", [{"pixel_format": "yuv420p", "options": {"crf": "18"}}, {"pixel_format": "yuv422p10le"}, FLAGGED]
+)
+def test_frames_show_their_earlier_moment_however_they_are_reached(tmp_path, man, kind, bottom_first, how):
+    pairs = pair_fields(kind, 60)
+    woven, truth = weave(man[::2], pairs, bottom_first), man[::2][pairs[:, 0]]
+    probed = found(write(tmp_path, woven, **how))
+    frames = read(probed)
+    assert combs(frames, truth) < combs(np.stack(woven), truth) / 3
+    assert set(probed._combing.letters) <= set(".krbB" if bottom_first else ".krtT")
+    for index in 0, 12, 13, 24, len(frames) - 1:
+        meta = probed._combing.as_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
+        again = as_curated(probe(probed.path), json.loads(json.dumps(meta)))
+        np.testing.assert_array_equal(read(again, [index])[0], frames[index])
+
+
+@pytest.mark.parametrize("bottom_first", [False, True])
+@pytest.mark.parametrize("kind", ["shifted", "telecine"])
+def test_the_frames_of_the_film_come_back_exactly(tmp_path, man, kind, bottom_first):
+    film, pairs = read(probe(str(write(tmp_path, man[:40])))), pair_fields(kind, 40)
+    frames = read(found(write(tmp_path, weave(man, pairs, bottom_first))))
+    np.testing.assert_array_equal(frames[1:], film[pairs[1:, 0]])
+
+
+def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
+    pairs = pair_fields("telecine", 80)
+    (part,) = find_parts(write(tmp_path, weave(man, pairs)))
+    assert set(np.diff(pairs[part.sampling.indices, 0])) == {2}
+    for first in range(10):
+        times_s = part.probed.pts_s[[first, first + 60]]
+        meta = {"pts_s": times_s, "n_valid": 2, "source_wh": [176, 144]}
+        meta |= part.probed._combing.as_meta(part.probed.pts_s, *times_s)
+        shown = shown_frames(as_curated(part.probed, meta), meta, 24, 49)
+        assert set(np.diff(pairs[shown, 0])) == {1}
+        assert (shown[0], shown[-1] <= first + 60) == (first, True)
+
+
+@pytest.mark.parametrize("lost", [1, 2, 3, 4])
+def test_a_broken_cadence_is_taken_up_again(tmp_path, man, lost):
+    pairs = np.delete(pair_fields("telecine", 80), range(49, 49 + lost), axis=0)
+    letters = np.array([*found(write(tmp_path, weave(man, pairs)))._combing.letters])
+    assert "." not in letters[pairs[:, 0] != pairs[:, 1]]
+    assert np.count_nonzero((letters == "r") != (np.diff(pairs[:, 0], prepend=-1) == 0)) <= 1
+
+
+def test_only_the_combed_part_of_a_rotated_programme_changes(tmp_path, man):
+    path = write(tmp_path, [*man[:60], *weave(man, pair_fields("interlaced", 40)), *man[60:]], gop=250)
+    orient(path, (0, 1, -1, 0))
+    changed = (read(found(path)) != read(probe(str(path)))).any(axis=(1, 2, 3))
+    assert changed[60:80].all()
+    assert not np.delete(changed, range(59, 81)).any()
+
+
+def test_a_mouth_that_moves_now_and_then_is_enough(tmp_path, man):
+    still = np.repeat(man[:1], 120, axis=0)
+    still[40:80, 70:100, 70:110] = man[:40, 70:100, 70:110]
+    assert found(write(tmp_path, weave(still, pair_fields("interlaced", 120))))._combing.letters[20:40] == "t" * 20
+
+
+def test_progressive_pictures_that_are_flagged_stay(tmp_path, man):
+    path = write(tmp_path, man[:60], **FLAGGED)
+    assert found(path)._combing.letters == "k" * 60
+    with av.open(path) as container:
+        for index, frame in FrameReader(found(path))._decoded([0], set()):
+            assert (frame.to_ndarray() == next(container.decode(video=0)).to_ndarray()).all(), index
+
+
+@pytest.mark.parametrize("period", [2, 2.2, 3, 4, 5])
+@pytest.mark.parametrize("speed", [(0, 0), (0, 1), (0.5, 0), (1, 0), (2, 1)])
+def test_stripes_are_no_combs(man, period, speed):
+    def pictures(at):
+        y, x = np.mgrid[:144, :176] - at * np.reshape(speed, (2, 1, 1))
+        lines, face = y % period < 1, man[at, ..., 1]
+        shirt = np.where((y % 144 > 90) & (abs(x - 50) < 40), 128 + 90 * np.cos(2 * np.pi * y / period), face)
+        text = face.copy()
+        for row in range(-120, 144, round(5 * period)):
+            cv2.putText(text, "E=FE-TZ_ news", (int(-x[0, 0]), int(row - y[0, 0])), cv2.FONT_HERSHEY_PLAIN, 0.8, 255)
+        return lines * 200, np.where(lines, 100, face), face * (1 - 0.2 * lines), shirt, text
+
+    for video in zip(*map(pictures, range(50)), strict=True):
+        frames = (av.VideoFrame.from_ndarray(each.astype(np.uint8), "gray") for each in video)
+        assert find_letters(enumerate(frames), range(50)) == "." * 50
+
+
+@pytest.mark.parametrize("shape", [(1, 48, 64), (2, 48, 64), (9, 2, 2), (30, 143, 175)])
+def test_any_size_and_length_is_read(tmp_path, man, shape):
+    frames = np.stack(weave(man, pair_fields("telecine", 40)))[tuple(map(slice, shape))]
+    assert read(decombed(probe(str(write(tmp_path, frames))), [0])).shape == frames.shape
+
+
+def test_combs_before_damage_are_found(tmp_path, man):
+    path = write(tmp_path, weave(man, pair_fields("interlaced", 120)))
+    data = bytearray(path.read_bytes())
+    data[len(data) // 2 : len(data) // 2 + 90_000] = bytes(90_000)
+    path.write_bytes(data)
+    assert found(path)._combing.letters.startswith("t" * 20)
