@@ -5,6 +5,7 @@ later field is brighter where the picture gets brighter, and darker where it get
 """
 
 from collections.abc import Iterable
+from itertools import pairwise
 from math import comb
 from typing import NamedTuple
 
@@ -13,7 +14,9 @@ import numpy as np
 
 _COLUMNS, _ROWS = 128, 9
 """A cell is one pixel wide. Its height is odd, so that what fine detail adds to either field cancels out."""
-_TAPS = np.array([[comb(_ROWS - 1, row) * (row % 2 == odd) for row in range(_ROWS)] for odd in (0, 1)], np.float32) / 128
+_TAPS = (
+    np.array([[comb(_ROWS - 1, row) * (row % 2 == odd) for row in range(_ROWS)] for odd in (0, 1)], np.float32) / 128
+)
 _MOVING = 4.0  # levels of 255
 _ENOUGH_CELLS = 12
 _STRIPED = 3
@@ -27,11 +30,11 @@ _SWITCH = 0.5
 """The cost of a change of kind or cadence, in leads."""
 _DOUBT = 0.002
 """The cost of each frame that contradicts its flag. It decides where nothing moves."""
-_MOST_GAP = 0.03
+_MOST_GAP = 0.02
 """Fields that are further apart are not of one picture, or an encoder has mixed them. Weaving them would leave combs."""
 _NEAR, _LEAST_REPEATS = 15, 3  # frames
 
-_KINDS, _THEN = ".t..rt.", (0, 1, 3, 4, 5, 6, 2)
+_KINDS, _THEN = np.array([*".t..rt."]), np.array([0, 1, 3, 4, 5, 6, 2])
 """The kinds of frames: progressive, interlaced, and the five of telecine. And which kind follows each."""
 _REPEATS_FIRST, _REPEATS_SECOND = 4, 6  # the kinds that have a field of the frame before
 
@@ -40,20 +43,21 @@ class Step(NamedTuple):
     """How a frame follows the one before. All but the ``weight`` (0 to 1: how much moves) are shares of the motion.
 
     ``lead`` is how far the bottom field is ahead of the top field, and ``lead_before`` the same in the frame before.
-    ``top_gap`` is how far the top field is from the bottom field before it; ``bottom_gap`` is the reverse.
     """
 
     weight: float = 0.0
     lead: float = 0.0
     lead_before: float = 0.0
-    top_gap: float = 0.0
-    bottom_gap: float = 0.0
 
 
 def split_fields(frame: av.VideoFrame) -> np.ndarray:
     """The luma of the top and the bottom field at the same few places, float32 ``[2, h, w]`` in levels of 255."""
     layout = frame.format
-    if not (layout.is_planar and layout.name.startswith("yuv")) or layout.is_big_endian or frame.planes[0].line_size < 0:
+    if (
+        not (layout.is_planar and layout.name.startswith("yuv"))
+        or layout.is_big_endian
+        or frame.planes[0].line_size < 0
+    ):
         frame = frame.reformat(format="gray16le", threads=1)
     bits, bands = frame.format.components[0].bits, frame.height // _ROWS
     luma = np.frombuffer(frame.planes[0], np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
@@ -81,31 +85,41 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     top, bottom, old_top, old_bottom = (sign * field.take(cells) for field in (*now, *before))
     total = np.bincount(groups, motion)
 
-    def agreed(lead: np.ndarray) -> float:
-        ahead, behind = (np.bincount(groups, np.maximum(each, 0)) / total for each in (lead, -lead))
-        return float(max(0, min(ahead - _ODDS * behind)) - max(0, min(behind - _ODDS * ahead)))
+    def vote(lead: np.ndarray) -> np.ndarray:
+        """How much speaks for it, and for its opposite, in each group: ``[2, 4]``."""
+        sums = np.array([np.bincount(groups, np.maximum(each, 0)) for each in (lead, -lead)])
+        return np.asarray((sums - _ODDS * sums[::-1]) / total)
 
+    votes = np.array([vote(bottom - top), vote(old_bottom - old_top)])
     # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
-    leads = bottom - top, old_bottom - old_top
-    least, most = sorted([0, agreed(leads[0] + leads[1])])
-    shares = (min(max(agreed(lead), least), most) if least or most else 0 for lead in leads)
-    gaps = (float(gap.sum(dtype=float) / total.sum()) for gap in (top - old_bottom, bottom - old_top))
-    return Step(min(1.0, fewest / _ENOUGH_CELLS), *shares, *gaps)
+    leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
+    return Step(min(1.0, fewest / _ENOUGH_CELLS), *leads)
+
+
+def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
+    """The share of the motion over these four fields that lies between the inner two: 0 if they are of one picture."""
+    if before.shape != now.shape or not (moving := np.abs(now[1] - before[0]) > 2 * _MOVING).any():
+        return 0.0
+    changes = np.diff([field[moving] for field in (*before, *now)], axis=0).astype(float)
+    whole, sizes = changes.sum(axis=0), np.abs(changes).sum(axis=1)
+    # The first is blind to grain and detail, but also to quick motion back and forth.
+    return float(max((changes[1] * np.sign(whole)).sum() / np.abs(whole).sum(), 3 * sizes[1] / sizes.sum() - 0.7))
 
 
 def is_suspect(steps: Iterable[Step]) -> bool:
     """Whether these few steps give reason to look at all frames."""
-    return abs(sum(step.weight * (step.lead + step.lead_before) for step in steps)) > 2 * _CLEAR_LEAD
+    return abs(sum(step.weight * (step.lead + step.lead_before) for step in steps)) > _CLEAR_LEAD
 
 
 def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> str:
     """The letters of a :class:`Combing` for ``span``, of which the numbered ``frames`` could be decoded."""
-    steps, flagged = np.zeros((len(span), len(Step()))), np.zeros(len(span), bool)
+    steps, flagged = np.zeros((len(span), 5)), np.zeros(len(span), bool)
     before = np.empty(0)
     for index, frame in frames:
         now = split_fields(frame)
-        steps[index - span.start], flagged[index - span.start] = measure_step(before, now), frame.interlaced_frame
-        before = now
+        gaps = _measure_gap(before, now), _measure_gap(before[::-1], now[::-1])
+        steps[index - span.start] = *measure_step(before, now), *gaps
+        flagged[index - span.start], before = frame.interlaced_frame, now
     return _choose_letters(steps, flagged)
 
 
@@ -116,26 +130,28 @@ def _choose_letters(steps: np.ndarray, flagged: np.ndarray) -> str:
     combed, was_combed = (weight * (each.clip(-_MOST_LEAD, _MOST_LEAD) - _LEAST_LEAD) for each in (lead, lead_before))
     combed[:-1] += was_combed[1:]
 
-    costs = -combed[..., None] * [letter != "." for letter in _KINDS]
+    costs = -combed[..., None] * (_KINDS != ".")
     for kind, surplus in (_REPEATS_FIRST, lead - lead_before), (_REPEATS_SECOND, lead_before - lead):
         costs[..., kind] -= weight * (np.minimum(surplus, _MOST_LEAD) - _CLEAR_LEAD) / 2
     # A flag is believed on weaker evidence, on which the cells need not agree.
-    costs[flagged, :, 1:] -= (weight * (gap[:, ::-1] - gap - _CLEAR_LEAD).clip(0, _MOST_LEAD))[flagged, :, None]
+    leaning = _sum_near(weight[:, 0] * (gap[:, 1] - gap[:, 0])) / (_sum_near(weight[:, 0]) + 1)
+    costs[flagged, :, 1:] -= (weight * _CLEAR_LEAD * (np.outer(leaning, [1, -1]) > _MOST_LEAD))[flagged, :, None]
     costs[flagged, :, 1] -= _DOUBT
     costs[~flagged, :, 0] -= _DOUBT
     costs[0, :, int(flagged[0])] -= _SWITCH / 2
-    then = [kind + order * len(_KINDS) for order in (0, 1) for kind in _THEN]
-    orders, kinds = np.divmod(_cheapest_path(costs.reshape(len(steps), -1), then), len(_KINDS))
+    totals = _accumulate(costs, np.argsort(_THEN)) + _accumulate(costs[::-1], _THEN)[::-1] - costs
+    orders, kinds = np.divmod(totals.reshape(len(steps), -1).round(6).argmin(axis=1), len(_KINDS))
+    letters, chosen = _KINDS[kinds], (np.arange(len(steps)), orders)
 
-    letters, chosen = np.array([*_KINDS])[kinds], (np.arange(len(steps)), orders)
-    # An edit or an encoder may leave combs where the cadence has none.
-    letters[(letters == ".") & (kinds > 0) & (combed[chosen] > _CLEAR_LEAD)] = "t"
-    repeats = letters == "r"
+    # An encoder may leave combs where the cadence has none. And the very frame of a change may be in doubt.
+    in_doubt = totals[..., _KINDS != "."].min(axis=(1, 2)) < totals.min() + 2 * _CLEAR_LEAD
+    letters[(letters == ".") & (_sum_near(kinds) > 0) & (in_doubt | (combed[chosen] > _CLEAR_LEAD))] = "t"
     # A repeat needs a picture before it, and a cadence around it.
+    repeats = letters == "r"
     letters[repeats & (np.append(True, repeats[:-1]) | (_sum_near(repeats) < _LEAST_REPEATS))] = "t"
     apart = (letters == "t") * weight[:, 0] * (gap[chosen] - _MOST_GAP)
-    fits = (apart < _MOST_GAP) & (_sum_near(apart) < -_MOST_GAP / 2)
-    letters[1:][(fits & (letters == "t"))[1:]] = "T"
+    fits = (letters == "t") & (_KINDS[kinds] == "t") & (apart < 2 * _CLEAR_LEAD) & (_sum_near(apart) < -_MOST_GAP / 2)
+    letters[1:][fits[1:]] = "T"
     letters[(letters == ".") & flagged] = "k"
     return "".join(np.where(orders, [*"".join(letters).replace("t", "b").replace("T", "B")], letters))
 
@@ -144,14 +160,9 @@ def _sum_near(values: np.ndarray) -> np.ndarray:
     return np.convolve(values, np.ones(2 * _NEAR + 1))[_NEAR:-_NEAR]
 
 
-def _cheapest_path(costs: np.ndarray, then: list[int]) -> list[int]:
-    """Viterbi's path through ``costs[N, S]``. State s is followed by ``then[s]``, or by any other for :data:`_SWITCH`."""
-    usual, came_from, total = np.argsort(then), np.zeros(costs.shape, np.uint8), costs[0]
-    for at in range(1, len(costs)):
-        switched = total.min() + _SWITCH
-        came_from[at] = np.where(total[usual] <= switched, usual, total.argmin())
-        total = np.minimum(total[usual], switched) + costs[at]
-    path = [int(total.argmin())]
-    for before in came_from[:0:-1]:
-        path.append(int(before[path[-1]]))
-    return path[::-1]
+def _accumulate(costs: np.ndarray, usual: np.ndarray) -> np.ndarray:
+    """The cheapest way to each of ``costs[N, order, kind]``, as Viterbi's. Kind k follows ``usual[k]`` for free."""
+    totals = costs.copy()
+    for before, now in pairwise(totals):
+        now[:] += np.minimum(before[:, usual], before.min() + _SWITCH)
+    return totals
