@@ -22,14 +22,13 @@ from faceloom.curation.footage._composite.assembled import create
 from faceloom.curation.footage._composite.playlists import Playlist
 from faceloom.curation.footage._composite.reading import Tally, Unusable
 from faceloom.curation.footage._composite.segments import Run, copy_runs
-from faceloom.curation.footage._sound import tracks_of
+from faceloom.curation.footage._sound import _PRIMING, tracks_of
 from faceloom.curation.footage._timeline import SECOND
 from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
 
 _TICK = Fraction(1, SECOND)
 _START = 10 * SECOND  # NUT has no times below 0, and decoding begins before the first frame is shown
 _OVERFLOW = 1 << 33  # of the clock of a transport stream
-_PRIMING = SECOND // 20
 _IN_BAND = {"h264": "h264_mp4toannexb", "hevc": "hevc_mp4toannexb"}
 """Filters that put the headers in front of each key frame, since they may differ from run to run."""
 
@@ -53,7 +52,7 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
     stream, tally = Playlist(path).choose_stream(), Tally(max_bytes)
     video = copy_runs(path.parent, stream.video, scratch / "video", tally)
     audio = copy_runs(path.parent, stream.audio, scratch / "audio", tally)
-    if len(video) == 1 and video[0].kind == "ts" and not audio:
+    if len(video) == 1 and not audio:
         shutil.copyfile(video[0].file, target)
         return
     spans = [span for run in video if (span := _measure(run))]
@@ -65,7 +64,7 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
     heard = [(run, periods[run.first.period]) for run in audio] or [(span.run, [span]) for span in spans]
     with create(target, tally.identity, _place(spans)) as out:
         # Each of the two adds its stream before its first packet, and merging asks both before it gives one.
-        for packet in heapq.merge(_copy_video(spans, out), _copy_audio(heard, out), key=lambda each: each.dts or 0):
+        for packet in heapq.merge(_copy_video(spans, out), _copy_audio(heard, out), key=lambda each: each.pts or 0):
             out.mux(packet)
         if audio and not out.streams.audio:
             raise Unusable("has audio whose times do not match its video; remove the audio's playlist")
@@ -93,13 +92,12 @@ def _place(spans: list[_Span]) -> list[tuple[Fraction, Fraction]]:
     gaps = []
     for before, after in pairwise(spans):
         missing = round((after.run.start_s - before.run.stop_s) * SECOND)
-        is_broken = missing > 0
         pause = after.start - before.stop
         # The clock is more exact than the playlist, where it goes on.
-        if is_broken and 0 < pause < missing + max(1, before.run.first.seconds) * 2 * SECOND:
+        if missing and 0 < pause < missing + max(1, before.run.first.seconds) * 2 * SECOND:
             missing = pause
         after.shift = before.stop + before.shift + missing - after.start
-        if is_broken:
+        if missing:
             gaps.append((before.whole[-1][1] + before.shift, after.start + after.shift))
     gaps += [(one[1] + span.shift, other[0] + span.shift) for span in spans for one, other in pairwise(span.whole)]
     return [(before * _TICK, after * _TICK) for before, after in gaps]
@@ -207,16 +205,14 @@ def _move_audio(
     packets: Iterator["av.Packet[Any]"], clock: int, spans: list[_Span]
 ) -> Iterator[tuple[int, "av.Packet[Any]"]]:
     """The packets that are heard during ``spans``, each with its new time."""
-    at = 0
+    last: list[_Span] = []
     for packet in packets:
-        while at < len(spans):
-            span = spans[at]
-            since = ((packet.pts or 0) + clock - span.start + _OVERFLOW // 16) % _OVERFLOW - _OVERFLOW // 16
+        for span in chain(last, spans):
+            since = ((packet.pts or 0) + clock - span.start + _PRIMING) % _OVERFLOW - _PRIMING
             if since < span.stop - span.start:
-                if since >= -_PRIMING:
-                    yield span.start + span.shift + since, packet
+                last = [span]
+                yield span.start + span.shift + since, packet
                 break
-            at += 1
 
 
 def _add_like(out: av.container.OutputContainer, stream: Any) -> Any:

@@ -104,11 +104,12 @@ class Playlist:
                     segments = self._parse_segments(name, self._read_lines(name))
                     if "TYPE" in entry:
                         renditions.append((entry, Stream([name], [], segments)))
-                    elif not all(map(_is_audio_codec, entry.get("CODECS", "").split(","))):
-                        variants.append((entry, Stream([name], _require_pictures(segments))))
+                    else:
+                        variants.append((entry, Stream([name], _require_pictures(segments, entry.get("CODECS", "")))))
             except Unusable as fault:
                 faults.append(fault)
         if not variants:
+            faults.sort(key=lambda fault: isinstance(fault, NotVideo))
             raise faults[0] if faults else Unusable("names no variant that is in its folder; download one")
         best, video = self._choose_whole(sorted(variants, key=lambda each: _rank(each[0]), reverse=True))
         tracks = [each for each in renditions if each[0].get("GROUP-ID") == best.get("AUDIO")]
@@ -209,8 +210,9 @@ class Playlist:
         return real is not None and not Path(os.path.realpath(self.folder / name)).is_relative_to(real)
 
 
-def _require_pictures(segments: list[Segment]) -> list[Segment]:
-    if all(each.media.name.lower().endswith(_NO_PICTURES) for each in segments if each.media):
+def _require_pictures(segments: list[Segment], codecs: str = "") -> list[Segment]:
+    is_audio = all(codec.strip().startswith(_AUDIO_CODECS) for codec in codecs.lower().split(","))
+    if is_audio or all(each.media.name.lower().endswith(_NO_PICTURES) for each in segments if each.media):
         raise NotVideo("is a playlist of audio or subtitles; list its master playlist")
     return segments
 
@@ -235,10 +237,6 @@ def _parse_entries(lines: list[tuple[str, str]]) -> Iterator[dict[str, str]]:
         elif not tag:
             yield variant | {"URI": value}
             variant = {}
-
-
-def _is_audio_codec(codec: str) -> bool:
-    return codec.strip().lower().startswith(_AUDIO_CODECS)
 
 
 def _rank(variant: dict[str, str]) -> tuple[float, float]:

@@ -83,7 +83,11 @@ def check_click(probed, at_s=3.5, within_s=0.003):
 
 @pytest.mark.parametrize(
     ("muxing", "how"),
-    [*((each, {}) for each in ({}, FMP4, SINGLE, FMP4 | SINGLE, APART, FMP4 | APART)), (FMP4, HEVC), (APART, HEVC)],
+    [
+        *((each, {}) for each in ({}, FMP4, SINGLE, FMP4 | SINGLE, APART, FMP4 | APART)),
+        (FMP4 | APART, HEVC),
+        (APART, HEVC),
+    ],
 )
 def test_a_playlist_is_one_source(tmp_path, join, muxing, how):
     path = write_hls(tmp_path, muxing, **how)
@@ -127,6 +131,18 @@ def test_clock_size_and_audio_may_change_at_a_discontinuity(tmp_path, join, muxi
     assert [(part.start, part.width) for part in probed.parts] == [(0, 64), (40, 128)]
     check_click(probed)
     check_click(probed, 7.5, 0.012)  # audio is joined in whole packets
+
+
+def test_rotation_is_kept(tmp_path, join):
+    path = write_hls(tmp_path, FMP4, sound=None)
+    videos.rotate(tmp_path / "init.mp4", 90)
+    assert join(path).width == 48
+
+
+def test_frames_that_need_a_missing_segment_are_left_out(tmp_path, join):
+    path = write_hls(tmp_path, options={"x264-params": "open-gop=1:scenecut=0:b-adapt=0:bframes=3"})
+    (tmp_path / "talk1.ts").unlink()
+    check_frames(join(path), [*range(9), *range(20, 40)], [(8, 20)])
 
 
 def test_segments_may_count_their_packets_anew(tmp_path, join):
