@@ -1,6 +1,6 @@
 """Whether each of a thousand damaged and hostile files gets an outcome, without affecting other clips.
 
-    python -m bench.fuzz [--files 1020] [--seed 0] [--workers 2] [--json FILE] [--keep FOLDER]
+    python -m bench.fuzz [--files 1020] [--seed 0] [--workers 2] [--json FILE] [--keep FOLDER] [--parsed 3000]
 
 Seventeen kinds of damage (:mod:`bench.mutations`) are applied in turn to eleven small files made from the demo's videos
 (:mod:`bench.fuzz_files`): MP4 (plain, tables first, fragmented), MOV, MKV, WebM, AVI and TS, with and without audio. The
@@ -10,6 +10,8 @@ chunks that share one location, and a track that appears a thousand times.
 
 The files go through the real engine and face pool, with a deadline of 60 s and 1.5 GiB per worker. The flow pool is left
 out, because it only sees videos that Faceloom wrote. Every twentieth clip is undamaged and must be kept.
+
+Before that, ``--parsed`` damaged archives and playlists are read (:mod:`bench.fuzz_parsers`). ``--files 0`` stops there.
 
 Prints outcomes by kind of damage, and names each clip that was killed or failed other than as a bad file. Exits 1 if a
 clip has no outcome, an undamaged clip is lost, or a worker exceeds its memory limit by more than a quarter.
@@ -32,6 +34,7 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.fuzz_files import MAN, base_files
+from bench.fuzz_parsers import fuzz_parsers
 from bench.mutations import KINDS, mutate
 from faceloom import config
 from faceloom.curation import run
@@ -75,7 +78,11 @@ def main() -> None:
     parser.add_argument("--workers", type=int, default=2)
     parser.add_argument("--json", type=Path)
     parser.add_argument("--keep", type=Path, help="an absent or empty folder for the files and the ledger")
+    parser.add_argument("--parsed", type=int, default=3000)
     arguments = parser.parse_args()
+    Console().print(dict(sorted(fuzz_parsers(arguments.parsed, arguments.seed).items())))
+    if not arguments.files:
+        return
     with tempfile.TemporaryDirectory() as temporary:
         folder = arguments.keep or Path(temporary)
         (folder / "files").mkdir(parents=True)

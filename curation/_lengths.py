@@ -4,7 +4,8 @@ import io
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
@@ -24,6 +25,9 @@ from faceloom.runtime.subprocesses import _Pool
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards.dataset import _LENGTHS_NAME
+from faceloom.storage._archives.index import read_index
+from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.shelf import Shelf, make_shelf
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
@@ -92,7 +96,9 @@ class LengthReader:
         remote = [path for path, where in places.items() if is_remote(where)]
         local = [path for path, where in places.items() if not is_remote(where)]
         found = dict(zip(local, self._of_files([str(places[path].absolute()) for path in local]), strict=True))
-        answers = self._remote.map(remote, self._count_readers(len(remote), _REMOTE_FILES), self._deadline_s)
+        shelf = self._prepare_archives({inside[0] for path in remote if (inside := split_member(path))})
+        asked = [(_make_absolute(path), shelf) for path in remote]
+        answers = self._remote.map(asked, self._count_readers(len(remote), _REMOTE_FILES), self._deadline_s)
         for path, answer in zip(remote, list(answers), strict=True):
             found[path] = self._of_copy(places[path]) if isinstance(answer, NoRanges) else answer
         return [
@@ -107,6 +113,20 @@ class LengthReader:
         self._local.close()
         self._remote.close()
 
+    def _prepare_archives(self, archives: set[str]) -> Shelf | None:
+        """Make the indexes here, because one may take longer than a file's deadline."""
+
+        def index(archive: str) -> None:
+            with suppress(OSError, ValueError), attempts(self._storage):
+                read_index(archive, fresh=False)
+
+        with ThreadPoolExecutor(self._processes) as threads:
+            list(threads.map(index, archives))
+        # A task on a cluster has one reader. Its process, and so its shelf, would end before the workers begin.
+        if self._processes > 1 and self._storage.kept_mib and any(map(_is_url, archives)):
+            return make_shelf(self._storage.scratch, self._storage.kept_mib)
+        return None
+
     def _of_files(self, paths: Sequence[str]) -> list[float | None]:
         return list(self._local.map(paths, self._count_readers(len(paths), _LOCAL_FILES), self._deadline_s))
 
@@ -120,6 +140,10 @@ class LengthReader:
 
     def _count_readers(self, files: int, each: int) -> int:
         return min(self._processes, 1 + files // each)
+
+
+def _make_absolute(path: str) -> str:
+    return path if _is_url(path) and not split_member(path) else str(location(path).absolute())
 
 
 def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
@@ -154,7 +178,7 @@ def _add_lengths(out: Path, table: NDArray[Any]) -> None:
 
 
 def _read_on_cluster(clips: Iterator[Clip], reader: LengthReader) -> Iterator[list[float]]:
-    placed = (clip if _is_url(clip.path) else replace(clip, path=str(location(clip.path).absolute())) for clip in clips)
+    placed = (replace(clip, path=_make_absolute(clip.path)) for clip in clips)
     answers = map_tasks(partial(_read_in_task, reader.make_single), _batched(placed, _TASK_CLIPS), "batch")
     while True:
         with showing_counts(None):

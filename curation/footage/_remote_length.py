@@ -1,12 +1,16 @@
-"""How long a video in remote storage is, from a few ranges of its bytes."""
+"""How long a video in remote storage or in an archive is, from a few ranges of its bytes."""
 
 from typing import Any
 
+from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.footage._composite.sources import measure_length_s
 from faceloom.curation.footage._length import FAULTS, length_s
 from faceloom.errors import UserError
 from faceloom.storage._archives.names import split_member
+from faceloom.storage._archives.reading import is_too_large
+from faceloom.storage._archives.shelf import Shelf
 from faceloom.storage.location import location
-from faceloom.storage.transfers import Attempts, StorageConfig, plain
+from faceloom.storage.transfers import StorageConfig, attempts, plain
 
 _RANGE_BYTES = 256 << 10
 
@@ -15,15 +19,31 @@ class NoRanges:
     """In place of a length: the server sends only whole files."""
 
 
-def remote_length_s(url: str, storage: StorageConfig, trusted_below_s: float) -> float | NoRanges | None:
-    """As :func:`length_s`; None for any fault of the file or the storage."""
+def remote_length_s(
+    asked: tuple[str, Shelf | None], storage: StorageConfig, trusted_below_s: float
+) -> float | NoRanges | None:
+    """As :func:`length_s`, for a path and the shelf for a member; None for any fault of the file or the storage."""
+    url, shelf = asked
     try:
-        if split_member(url):
-            with Attempts(storage).in_use(), location(url).open("rb") as file:
-                return length_s(file, trusted_below_s)
-        return Attempts(storage).run(f"reading {url}", lambda: _by_ranges(location(url), storage, trusted_below_s))
+        with attempts(storage) as transfers:
+            if is_composite(url):
+                return measure_length_s(url)
+            if split_member(url):
+                return _of_member(location(url), storage, trusted_below_s, shelf)
+            return transfers.run(f"reading {url}", lambda: _by_ranges(location(url), storage, trusted_below_s))
     except (*FAULTS, UserError):
         return None
+
+
+def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: Shelf | None) -> float | None:
+    with where.open("rb", _RANGE_BYTES // 2) as file:
+        if is_too_large(file.raw.index, file.raw.entry, storage.source_mib << 20):
+            return None
+        try:
+            return length_s(file, trusted_below_s)
+        finally:
+            if shelf is not None:
+                shelf.offer(file.raw)
 
 
 def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | NoRanges | None:

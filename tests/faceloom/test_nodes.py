@@ -3,13 +3,17 @@
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import ray
 from ray.cluster_utils import Cluster
 
+from bench.fuzz_parsers import pack_tar
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
+from faceloom.storage._archives.index import read_index
+from faceloom.storage.location import location
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
 from tests.waiting import wait_for
@@ -123,3 +127,18 @@ def test_a_pool_grows_with_the_cluster(cluster: Cluster, tmp_path: Path) -> None
     )
 
     assert (progress.outcomes, most) == ({"made": 30}, [3])
+
+
+def test_a_node_takes_the_index_of_an_archive_from_the_head_if_it_is_there(cluster: Cluster, tmp_path: Path) -> None:
+    add_node(cluster, 1)
+    for name in ("listed.tar", "new.tar"):
+        (tmp_path / name).write_bytes(pack_tar({"a": b"one"}))
+    read_index(str(tmp_path / "listed.tar"))
+
+    def read() -> list[bytes]:
+        with patch("tempfile.tempdir", str(tmp_path)):  # as on another machine
+            new = location(f"{tmp_path}/new.tar!/a").read_bytes()
+            with patch("faceloom.storage._archives.index.write_index", None):
+                return [new, location(f"{tmp_path}/listed.tar!/a").read_bytes()]
+
+    assert ray.get(ray.remote(read).remote()) == [b"one", b"one"]

@@ -18,6 +18,8 @@ from faceloom.storage._archives.parts import Cursor, Parts
 _STEP_BYTES = 32 << 10
 _RAW, _GZIP = -zlib.MAX_WBITS, 16 + zlib.MAX_WBITS
 _TRAILER_BYTES = 8
+_BLOCK_COST_BYTES = 4 << 10
+"""Counts as output, so that a file of empty blocks ends soon too."""
 _OK, _STREAM_END, _NO_PROGRESS = 0, 1, -5
 _UNUSED_BITS, _IN_LAST_BLOCK, _BETWEEN_BLOCKS = 7, 64, 128
 
@@ -51,7 +53,7 @@ class Inflater:
         self.point = point or Point(0, 0, 0, b"")
         self.position, packed, bits, history = self.point
         self._parts, self._is_raw, self._has_ended, self._free = parts, packed > 0, False, FREE_BYTES
-        self._cursor = Cursor(parts, packed - bool(bits), stop, 8 * _STEP_BYTES)
+        self._cursor = Cursor(parts, packed - bool(bits), stop, 2 * _STEP_BYTES)
         self._zlib, self._stream = _load_zlib(), _Stream()
         self._handle, self._out = ctypes.byref(self._stream), ctypes.create_string_buffer(4 * _STEP_BYTES)
         self._input = b""
@@ -98,6 +100,7 @@ class Inflater:
         if status == _STREAM_END:
             self._begin_next()
         elif stream.data_type & (_BETWEEN_BLOCKS | _IN_LAST_BLOCK) == _BETWEEN_BLOCKS:
+            self._free -= _BLOCK_COST_BYTES
             self._zlib.inflateGetDictionary(self._handle, self._out, ctypes.byref(length := c_uint()))
             history = ctypes.string_at(self._out, length.value)
             self.point = Point(self.position, self.packed, stream.data_type & _UNUSED_BITS, history)

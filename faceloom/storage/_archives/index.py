@@ -17,13 +17,14 @@ from typing import Any, NamedTuple
 
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage._archives.entries import ArchiveError, Entry
+from faceloom.storage._archives.from_head import copy_from_head
 from faceloom.storage._archives.gzips import Point
 from faceloom.storage._archives.names import split_member
 from faceloom.storage._archives.parts import Parts
 from faceloom.storage._archives.scanning import FORMAT, NESTED, write_index
 
 _TRUSTED_S = 5.0
-"""For each of its parts, a remote archive counts as unchanged for so long. Reading a member notices a change at once."""
+"""For each of its parts, a remote archive counts as unchanged for so long, unless it is listed or a read fails."""
 _UNUSED_S = 3 * 24 * 3600
 _REMEMBERED = 4096
 _recent: dict[str, tuple[float, "Index"]] = {}
@@ -111,7 +112,8 @@ class Index:
             fcntl.flock(held, fcntl.LOCK_EX)
             if not self._file.exists():
                 draft.unlink(missing_ok=True)  # of a process that failed
-                write_index(self.parts, draft)
+                if not copy_from_head(find_folder, self.key, draft):
+                    write_index(self.parts, draft)
                 draft.replace(self._file)
             lock.unlink(missing_ok=True)
 

@@ -13,7 +13,8 @@ from typing import IO, Any, TypeVar
 from faceloom.storage._archives.entries import ArchiveError, Entry
 from faceloom.storage._archives.index import Index, read_index
 from faceloom.storage._archives.names import clean_name
-from faceloom.storage._archives.reading import MemberFile, read_chunks
+from faceloom.storage._archives.reading import MemberFile, is_too_large, read_chunks
+from faceloom.storage._archives.shelf import take_from_shelf
 from faceloom.storage.location import _is_url, location
 from faceloom.storage.transfers import TooLarge
 
@@ -132,15 +133,14 @@ class MemberPath:
         return self._use(read)
 
     def download(self, local: Path, max_bytes: int | None) -> None:
-        """Copy the content. ``max_bytes`` does not hold for a local member that is no larger than twice its archive."""
+        """As :func:`faceloom.storage.transfers.download`. Raises :class:`ArchiveError` for a bad member."""
 
         def copy(index: Index, entry: Entry) -> None:
-            if max_bytes is not None and entry.size > max(
-                max_bytes, 0 if _is_url(self.archive) else 2 * index.parts.size
-            ):
+            if max_bytes is not None and is_too_large(index, entry, max_bytes):
                 raise TooLarge
-            with local.open("wb") as file:
-                file.writelines(read_chunks(index, entry))
+            if not take_from_shelf(index, entry, local):
+                with local.open("wb") as file:
+                    file.writelines(read_chunks(index, entry))
 
         self._use(copy)
 

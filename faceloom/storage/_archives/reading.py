@@ -12,13 +12,12 @@ from typing import IO, Any
 from faceloom.storage._archives.entries import CHUNK_BYTES, DAMAGED, ArchiveError, Entry, FormatError
 from faceloom.storage._archives.gzips import Inflater
 from faceloom.storage._archives.index import Index
-from faceloom.storage._archives.parts import Cursor
+from faceloom.storage._archives.parts import NEAR_BYTES, Cursor
 from faceloom.storage._archives.zips import skip_header, unpack
 from faceloom.storage.transfers import current
 
 _USUAL_HEADER_BYTES = 80
 """Of a zip's member, without the name. A longer header costs another request."""
-_FIRST_BYTES = 128 << 10
 
 
 def read_chunks(index: Index, entry: Entry, first: int = 1 << 30) -> Iterator[bytes]:
@@ -36,17 +35,27 @@ def read_chunks(index: Index, entry: Entry, first: int = 1 << 30) -> Iterator[by
             raise FormatError(DAMAGED)
 
 
+def is_too_large(index: Index, entry: Entry, max_bytes: int) -> bool:
+    """Whether a copy is refused. A local file has no limit, so neither has a local member that hardly expands."""
+    return entry.size > max(max_bytes, 0 if index.parts.are_remote else 2 * entry.packed)
+
+
 class MemberFile(io.RawIOBase):
     """A member that is open for reading. A compressed one is unpacked as far as it is read, into a file without a name."""
 
     def __init__(self, index: Index, entry: Entry) -> None:
-        self.size, self.name = entry.size, entry.name
-        self._index, self._entry, self._position = index, entry, 0
-        self._chunks = read_chunks(index, entry, _FIRST_BYTES)
-        self._start: int | None = None
+        self.size = entry.size
+        self.index, self.entry, self._position = index, entry, 0
+        self._chunks: Iterator[bytes] | None = None
+        self._start = 0
+        self._head = b""  # a demuxer comes back to it
         self._unpacked: IO[bytes] | None = None
-        if entry.method or index.kind == "tgz" or entry.size <= io.DEFAULT_BUFFER_SIZE:
+        if entry.method or index.kind == "tgz" or entry.size <= NEAR_BYTES:
             self._unpacked = tempfile.SpooledTemporaryFile(8 * CHUNK_BYTES, dir=current().config.scratch)  # noqa: SIM115
+
+    def count_unpacked(self) -> int:
+        """The bytes that were unpacked so far; 0 for a member that is read by ranges."""
+        return 0 if self._unpacked is None else self._unpacked.seek(0, os.SEEK_END)
 
     def readable(self) -> bool:
         return True
@@ -74,21 +83,21 @@ class MemberFile(io.RawIOBase):
         super().close()
 
     def _read(self, start: int, stop: int) -> bytes:
-        with _naming(self._index, self._entry):
+        with _naming(self.index, self.entry):
             if self._unpacked is not None:
-                while self._unpacked.seek(0, os.SEEK_END) < stop:
+                self._chunks = self._chunks or read_chunks(self.index, self.entry, max(stop, NEAR_BYTES))
+                while self.count_unpacked() < stop:
                     if not self._unpacked.write(next(self._chunks, b"")):
                         raise FormatError(DAMAGED)
                 self._unpacked.seek(start)
                 return self._unpacked.read(stop - start)
-            if stop - start == self.size:
-                return b"".join(read_chunks(self._index, self._entry))
-            if self._start is None:
-                cursor = _enter(self._index, self._entry, 0 if start else stop)
-                self._start = cursor.position
-                if not start:
-                    return cursor.read(stop)
-            return self._index.parts.read(self._start + start, self._start + stop)
+            if stop - start == self.size > len(self._head):
+                self._head = b"".join(read_chunks(self.index, self.entry))
+            elif not self._start and stop > len(self._head):
+                cursor = _enter(self.index, self.entry, first := 0 if start else stop)
+                self._start, self._head = cursor.position, cursor.read(first)
+            known = self._head[start:stop]
+            return known + self.index.parts.read(self._start + start + len(known), self._start + stop)
 
 
 def _read_unchecked(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
@@ -102,7 +111,8 @@ def _read_unchecked(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
         stream = _enter(index, entry, first)
         if entry.method:
             return unpack(stream, entry)
-    return (stream.read(min(CHUNK_BYTES, left)) for left in range(entry.size, 0, -CHUNK_BYTES))
+    step = min(first, CHUNK_BYTES)
+    return (stream.read(min(step, left)) for left in range(entry.size, 0, -step))
 
 
 def _enter(index: Index, entry: Entry, first: int) -> Cursor:

@@ -19,6 +19,7 @@ NESTED = "is an archive inside an archive; unpack the outer one first"
 _NAME_LENGTH, _TEXT_BYTES = 4096, 512 << 20
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
+    PRAGMA synchronous = OFF;
     CREATE TABLE archive (kind, problem);
     CREATE TABLE entries ({", ".join(Entry._fields)}, PRIMARY KEY (name));
     CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
@@ -72,13 +73,12 @@ def _find_kind(parts: Parts) -> str:
     for magic, problem in _REFUSED.items():
         if head.startswith(magic):
             raise FormatError(problem)
-    if (
-        head.startswith(b"PK")
-        or (b"PK\5\6\0\0" not in (tail := parts.read(parts.size - 22, parts.size))
-        and b"PK\5\6" in tail)
-    ):
-        return "zip"  # the last file of a spanned zip begins anywhere
-    if before := name_part(name, -1):
+    if head.startswith(b"PK"):
+        return "zip"
+    end = parts.read(parts.size - 22, parts.size)
+    if name[-4:].lower() == ".zip" and end.startswith(b"PK\5\6"):  # the last file of a spanned zip begins anywhere
+        return "zip"
+    if (before := name_part(name, -1)) and not name.endswith(".001"):
         raise FormatError(f"is not the beginning of an archive; its part {before} is missing, or must be named instead")
     raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
 

@@ -35,7 +35,7 @@ _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile
 _OTHER_METHODS = {9: "Deflate64", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
 _FREE_MEMBER_BYTES = 32 << 20
 _LZMA_WINDOW_BYTES = 256 << 20
-_STEP_BYTES = 64 << 10
+_STEP_BYTES = 8 << 10
 
 
 def scan_zip(parts: Parts) -> Iterator[Entry]:
