@@ -17,12 +17,13 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom.curation._lengths import LENGTH, LengthReader, Reading, merged, read_lengths, stored_lengths
+from faceloom.curation._revisions import revise
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import _LONGEST_H
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
 from faceloom.shards._format.receipts import KeptOut
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import DatasetRecord, _Revision
 from faceloom.storage.transfers import current
 
 _UNCUT = 1.5
@@ -83,18 +84,20 @@ def cut(
     taken_down: KeptOut,
     reading: Reading,
     earlier: Pieces | None = None,
+    revisions: tuple[_Revision, ...] = (),
 ) -> Pieces:
     """Cut the first ``limit`` clips. Only files are read whose lengths neither are ``known`` nor were found ``earlier``.
 
     Clips that were taken down stay whole, as receipts know them. So do copies, which are rejected unseen.
     """
     step_s = piece_s(config)
-    made_with = limit, step_s, taken_down
+    made_with = limit, step_s, taken_down, revisions
     if earlier is not None:
         known = merged(known, earlier.lengths)
         is_same = (earlier.listed, earlier.made_with) == (manifest, made_with)
         if is_same and not earlier.unread and known.tobytes() == earlier.lengths.tobytes():
             return earlier
+    listed, manifest = manifest, revise(manifest, revisions)  # under its new id, a clip has no stored length
     table, missing, copies = _look_up(manifest, limit, known, _UNCUT * step_s)
     stays_out = find_taken_down(manifest, missing | (table["seconds"] >= _UNCUT * step_s), taken_down)
     table["seconds"][stays_out] = 0.0
@@ -106,7 +109,9 @@ def cut(
     # A copy stays whole, also when its original has left the manifest.
     lengths = merged(known, table[asked | (copies & (table["seconds"] == 0))])
     made, seconds = _split(manifest, table["seconds"], step_s)
-    return Pieces(manifest, made, seconds, lengths, int((missing & ~asked).sum()), made_with)
+    if made is not manifest and any(each.clips for each in revisions):
+        made = revise(made, revisions)
+    return Pieces(listed, made, seconds, lengths, int((missing & ~asked).sum()), made_with)
 
 
 def _look_up(

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -67,6 +68,8 @@ def additions(
     out: AnyPath,
     before: ManifestSummary | None,
     taken_down: KeptOut | None = None,
+    *,
+    _continues: bool = False,
 ) -> Additions | None:
     """What ``manifest`` adds to the dataset ``out``, made so far as ``before`` says; None if it is the one of ``before``.
 
@@ -76,13 +79,14 @@ def additions(
     """
     out = location(out)
     taken_down = taken_down or kept_out(out)
+    find = partial(_find, manifest, limit, out, taken_down=taken_down, continues=_continues)
     if before is None:
-        return _find(manifest, limit, out, _blocks(out), taken_down) if taken_down else None
+        return find(_blocks(out)) if taken_down or _continues else None
     is_same = manifest.sha256 == before.sha256
     if is_same and not before.earlier and not taken_down and manifest.count(limit) <= before.clips:
         return None
     if is_same and (before.earlier or taken_down):
-        resumed = _find(manifest, limit, out, len(before.earlier), taken_down)
+        resumed = find(len(before.earlier))
         listed = resumed.clips + sum(resumed.blocks_before)
         if listed < before.clips and not taken_down:
             raise UserError(
@@ -92,7 +96,7 @@ def additions(
         if listed == before.clips:
             return resumed
     done = committed(out, before.blocks)
-    return _find(manifest, limit, out, max(done, default=-1) + 1, taken_down) if done or taken_down else None
+    return find(max(done, default=-1) + 1) if done or taken_down else None
 
 
 def _blocks(out: Path) -> int:
@@ -101,7 +105,9 @@ def _blocks(out: Path) -> int:
     return max((int(name[5:].partition(".")[0]) + 1 for name in names if name.startswith("part-")), default=0)
 
 
-def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut) -> Additions:
+def _find(
+    manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_down: KeptOut, continues: bool
+) -> Additions:
     done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, []
     paths = [ledger_path(out, block) for block in done]
     fragments = read_fragments(paths, ["clip_id", "of_clip"])
@@ -117,7 +123,7 @@ def _find(manifest: Manifest, limit: int | None, out: Path, blocks: int, taken_d
     for place, batch in manifest._rows(limit, ["dataset", "source_key", "duplicate_of"]):
         for row in batch.filter(is_known[place] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
             copies.setdefault((row["dataset"], row["duplicate_of"]), row["source_key"])
-    if len(known) and not is_known.any() and not refused:
+    if len(known) and not is_known.any() and not refused and not continues:
         raise UserError(
             f"{out} has {len(known)} clips, and {manifest.path} lists none of them: it is the manifest of another dataset; "
             "choose another --out, or list the old footage and the new in one manifest to add to the dataset"

@@ -20,6 +20,7 @@ from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._lengths import Reading, stored_lengths
 from faceloom.curation._pieces import Pieces, block_sizes, cut, is_large, piece_s
+from faceloom.curation._revisions import has_revised, recover_revisions, revise
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
@@ -37,6 +38,7 @@ from faceloom.curation.config import (
     own_measures,
     with_measures,
 )
+from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
@@ -55,7 +57,14 @@ from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
-from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.dataset import (
+    NEXT_RECORD_NAME,
+    RECORD_NAME,
+    DatasetRecord,
+    ManifestSummary,
+    _Revision,
+    ledger_path,
+)
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
@@ -91,11 +100,12 @@ class CurationPlan:
     """With ``video.piece_s``. ``manifest`` and ``limit`` are then those of the pieces."""
     _before: DatasetRecord | None = None
     """The record that the dataset had."""
+    _given: Manifest | None = None
 
     @property
     def _listed(self) -> Manifest:
         """The manifest as it was given."""
-        return self.manifest if self._pieces is None else self._pieces.listed
+        return self._given or self.manifest
 
     def _seconds(self) -> dict[int, NDArray[np.float64]]:
         """The seconds of each clip, by block, for the blocks of this manifest; empty without pieces."""
@@ -155,14 +165,18 @@ def _prepare(
     earlier: CurationPlan | None = None,
     reading: Reading | None = None,
     inherited: KeptOut | None = None,
+    revision: _Revision | None = None,
+    continues: bool = False,
 ) -> CurationPlan:
     """As :func:`prepare`. What an ``earlier`` plan of the same manifest has read is not read again.
 
-    ``inherited`` was taken down from another dataset, and stays out of this one, too.
+    ``inherited`` was taken down from another dataset, and stays out of this one, too. The clips of ``revision`` are decided
+    again. A manifest that ``continues`` the dataset need not have any of its clips.
     """
     cut_before = earlier._pieces if earlier else None
-    manifest = cut_before.listed if cut_before else open_manifest(manifest_path)
-    _refuse_absent_footage(manifest)
+    manifest = earlier._listed if earlier else open_manifest(manifest_path)
+    if not continues:
+        _refuse_absent_footage(manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
     complete, before = _records_of(out)
@@ -178,10 +192,15 @@ def _prepare(
     missing = to_fetch(weights(config))
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     _check_writable(out)
-    pieces = None
+    revised = (*(before.revisions if before else recover_revisions(out)), *filter(None, [revision]))
+    listed, pieces = manifest, None
     if config.video.piece_s:
-        pieces = cut(manifest, limit, config, stored_lengths(out), taken_down, reading or Reading(), cut_before)
+        pieces = cut(
+            manifest, limit, config, stored_lengths(out), taken_down, reading or Reading(), cut_before, revised
+        )
         manifest, limit = pieces.manifest, limit and len(pieces.seconds)
+    else:
+        manifest = revise(manifest, revised)
     clips = manifest.count(limit)
     asked_block = config.run.block_clips
     block = asked_block or (block_clips(clips) if before is None else before.manifest.block_clips)
@@ -200,13 +219,16 @@ def _prepare(
         fingerprints=prints,
         licences=_licences(manifest, clips, taken_down),
         manifest=ManifestSummary.of(manifest.sha256, clips, block),
+        revisions=revised,
     )
     if before is not None:
         _refuse_other_run(before, record, out)
     if earlier and pieces and pieces is cut_before and before and before.complete and before == earlier._before:
         added = earlier.additions
     else:
-        added = additions(manifest, limit, out, None if before is None else before.manifest, taken_down)
+        summary = None if before is None else before.manifest
+        continues = continues or (bool(revised) and has_revised(manifest))
+        added = additions(manifest, limit, out, summary, taken_down, _continues=continues)
     if before is not None:
         record = _continued(before, record, added)
     elif added is not None:
@@ -229,7 +251,7 @@ def _prepare(
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
     return CurationPlan(
-        config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before
+        config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before, listed
     )
 
 
@@ -598,7 +620,7 @@ def _refuse_absent_footage(manifest: Manifest) -> None:
 
 
 def _exists(path: str) -> bool:
-    where = location(path)
+    where = location(path).parent if is_composite(path) else location(path)
     # Path.exists raises for a folder without permission; os.path.exists does not. A storage that refuses access raises here,
     # before any worker starts.
     return where.exists() if is_remote(where) else os.path.exists(where)  # noqa: PTH110
@@ -639,7 +661,10 @@ def _continued(before: DatasetRecord, now: DatasetRecord, added: Additions | Non
         return before
     continues = (*before.continues, before.checksum) if before.complete else before.continues
     licences = tuple(sorted({*before.licences, *now.licences}))
-    return now.model_copy(update={"manifest": manifest, "continues": continues, "licences": licences})
+    grown = {**before.grown_from, before.checksum: before.manifest.blocks} if before.complete else before.grown_from
+    return now.model_copy(
+        update={"manifest": manifest, "continues": continues, "grown_from": grown, "licences": licences}
+    )
 
 
 def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> None:

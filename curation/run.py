@@ -300,7 +300,7 @@ def _remedies(pool: str) -> dict[str, str]:
         "MemoryLimitError": f"raise run.{pool}.memory_mib, {remove}",
         "WorkerDied": f"if its node ran out of memory, lower run.{pool}.workers; otherwise re-encode the file, {remove}",
         "NodeLost": f"re-encode the file, {remove}",
-        "": "fix the machine, delete the ledger fragment of its block and run the same command again",
+        "": "fix the machine, and run the same command again with --retry-failed",
     }
 
 

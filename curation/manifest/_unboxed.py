@@ -24,7 +24,9 @@ def decided_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) -> li
     if not (tables := list(fragments)):
         return []
     listed = pa.concat_tables(
-        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY[:4])})
+        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY[:4])}).filter(
+            rows["revision"].is_null()
+        )
         for _, rows in manifest._rows(None, ["clip_id", *_IDENTITY])
     )
     ledger = pa.concat_tables(tables, promote_options="default")

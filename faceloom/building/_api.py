@@ -48,11 +48,12 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     limit: int | None = None,
     sample: int | None = None,
     reuse: str | Path | None = None,
+    retry_failed: bool = False,
     quiet: bool = False,
 ) -> "BuildResult | Budget":
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
 
-    ``footage`` is a video, a folder, a list of clips or a manifest, local or remote. Without ``target``, the samples have
+    ``footage`` is a video, folder, archive, list of clips or manifest, local or remote. Without ``target``, the samples have
     landmarks, RAFT flow and SigLIP face tokens. With one, such as ``"musubi"``, clips of ``frames`` frames are exported for
     that trainer instead, by ``size`` and ``framing`` as in the command; Wan-Animate 2 also needs ``pairs``. With several
     ``frames``, such as ``[49, 81]``, or with ``"auto"``, each shot is filled with the longest clips that fit. ``config`` is a
@@ -75,7 +76,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
     ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
 
-    ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold.
+    ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold. A file that
+    has changed is decided again; with ``retry_failed``, so are the clips that have failed.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -101,6 +103,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         other_voices=other_voices,
         voice_references=voice_references,
         limit=limit,
+        retry_failed=retry_failed,
         reuse=None if reuse is None else expanded(reuse),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from faceloom.curation._pipeline.stored_checksums import FILES_EXTRACT
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
@@ -12,8 +13,8 @@ EXTRACTS = (LEDGER, PLACES)
 """What every reader needs. Later steps add their own."""
 
 
-def update_catalogue(dataset: Path) -> None:
+def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:
     """Bring the catalogue of the complete ``dataset`` up to date. Raises :class:`UserError` if the dataset is in use."""
     if Catalogue(dataset).is_worthwhile:
         with writing(dataset, "build", "build"):
-            Catalogue(dataset).update(EXTRACTS, map_tasks)
+            Catalogue(dataset).update([*EXTRACTS, *[FILES_EXTRACT] * with_checksums], map_tasks)

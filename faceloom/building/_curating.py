@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.building._prompts.view import View
-from faceloom.building._request import Request
 from faceloom.building._setup import Setup
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.notes import plan_notes
@@ -36,7 +35,7 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     plan = setup.prepare_plan(setup.config, manifest)
     beyond_limit = plan._listed.clips - plan._listed.count(request.limit)
     if plan.finished:
-        _keep_manifest(request, plan)
+        _keep_listing(setup, plan)
         setup.say(f"note: {note}" for note in plan_notes(plan, setup.config))
         work = "do" if request.target is None else "curate"
         which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
@@ -45,7 +44,7 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
     plan, sizes = setup.join_cluster(manifest, plan)
-    _keep_manifest(request, plan)
+    _keep_listing(setup, plan)
     # A sentence depends on the words, so it waits for transcripts that come later.
     view = View.of(request, setup.options, setup.config) if setup.transcripts is None else None
     captioning = setup.prompts.prepare(view, plan.done)
@@ -58,10 +57,12 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     return Curated(beyond_limit)
 
 
-def _keep_manifest(request: Request, plan: CurationPlan) -> None:
-    if request.footage.absolute() == request.manifest.absolute():
-        return
+def _keep_listing(setup: Setup, plan: CurationPlan) -> None:
+    request = setup.request
     with writing(plan.out, "build", "build"):
+        setup.sources.store()
+        if request.footage.absolute() == request.manifest.absolute():
+            return
         if taken_down := kept_out(plan.out):
             from faceloom.building._takedown import write_without
 

@@ -59,6 +59,7 @@ class Request:
     caption: str | None = None
     trigger: str | None = None
     captioner: str | Path | None = None
+    retry_failed: bool = False
 
     @property
     def recipe(self) -> Recipe:
@@ -89,7 +90,7 @@ class Request:
         """The settings of the dataset in ``out``, as far as they are not defaults; None if there is none yet."""
         if not (self.dataset / RECORD_NAME).exists():
             return None
-        tree = other_than_default(recorded_config(DatasetRecord.load(self.dataset).config))
+        tree = other_than_default(recorded_config(DatasetRecord.load(self.dataset).in_work(self.dataset).config))
         # The record has no settings of the run, but the blocks so far show this one.
         stores = bool(analysed_parts(self.dataset)) or not file_names(self.dataset / LEDGER_FOLDER)
         return {**tree, "run": {"store_analysis": stores}}

@@ -54,7 +54,7 @@ class Build:
         steps.announce(Step.LIST)
         with showing_counts(steps.count), setup.listing() as manifest:
             curated = steps.run(Step.CURATE, curate, setup, manifest)
-            steps.run(Step.CATALOGUE, update_catalogue, request.dataset)
+            steps.run(Step.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
             inherited = steps.run(Step.DECISIONS, _inherit, setup)
             setup.say(inherited)  # now, because a run that resumes has nothing left to take over
             if setup.transcripts is not None:

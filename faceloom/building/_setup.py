@@ -17,9 +17,11 @@ from faceloom.building._person.wanted import Wanted, with_export
 from faceloom.building._prompts.run import Prompts
 from faceloom.building._request import Request
 from faceloom.building._reuse import EarlierBuild
+from faceloom.building._sources.run import compare_sources, name_missing
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation._lengths import Reading
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.manifest._survey import surveying
 from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.model_files import weights
 from faceloom.curation.notes import plan_notes
@@ -74,14 +76,20 @@ class Setup:
     def listing(self, *, downloads: bool = True) -> Iterator[Path]:
         """Yield a temporary manifest of the footage. Errors in the block name the footage in its place.
 
-        Sets ``neighbours`` and ``wanted``, and adds the photos of ``--person`` to ``config``. The photos are looked at,
-        unless that takes ``downloads``.
+        Sets ``sources``, ``neighbours`` and ``wanted``, and adds the photos of ``--person`` to ``config``. The photos are
+        looked at, unless that takes ``downloads``.
         """
         footage = self.request.footage
-        with attempts(self.config.storage) as transfers, ExitStack() as self._until_the_end:
+        with (
+            attempts(self.config.storage) as transfers,
+            surveying(self.request.dataset),
+            ExitStack() as self._until_the_end,
+        ):
             manifest = transfers.scratch.file(".parquet")
             try:
-                self.say(list_footage(footage, manifest, self.request.columns))
+                self._list_footage(manifest)
+                self.sources = compare_sources(self.request, manifest, self.reused_dataset, self._join_running_cluster)
+                self.say(self.sources.lines)
                 if self.earlier is not None:
                     self.earlier.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
@@ -90,6 +98,7 @@ class Setup:
                     manifest,
                     self.config.beside,
                     is_manifest=given,
+                    listing=self.config.listing,
                     dataset=self.request.dataset,
                     join=self._join_running_cluster,
                 )
@@ -106,6 +115,14 @@ class Setup:
                     f"{error.filename or self.request.out}: {error.strerror}; free some space or fix the permissions, then "
                     "run the same command again"
                 ) from None
+
+    def _list_footage(self, manifest: Path) -> None:
+        try:
+            self.say(list_footage(self.request.footage, manifest, self.request.columns, self.config.listing))
+        except UserError:
+            if self._begun is not None:
+                self.say(name_missing(self.request))
+            raise
 
     def prepare_plan(
         self,
@@ -129,6 +146,8 @@ class Setup:
                 earlier=earlier,
                 reading=reading,
                 inherited=inherited,
+                revision=self.sources.revision,
+                continues=self.sources.continues,
             )
         return replace(plan, manifest=replace(plan.manifest, path=request.footage))
 

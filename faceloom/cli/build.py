@@ -21,6 +21,7 @@ from faceloom.cli.options import (
     Pairs,
     PlanOnly,
     RayAddress,
+    RetryFailed,
     Sample,
     SelectionSeed,
     Size,
@@ -67,7 +68,9 @@ def build(
     footage: Annotated[
         Path,
         typer.Argument(
-            metavar="FOOTAGE", parser=location, help="A video, a folder, a list of clips or a manifest: a path or URL."
+            metavar="FOOTAGE",
+            parser=location,
+            help="A video, a folder, an archive, a list of clips or a manifest: a path or URL.",
         ),
     ],
     out: Annotated[
@@ -151,11 +154,12 @@ def build(
         float | None,
         typer.Option("--hours", metavar="N", help="With --plan: compute the forecast for N hours of such footage."),
     ] = None,
+    retry_failed: RetryFailed = False,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
     It fits the packaged config `build` to your hardware; `faceloom settings build` prints the result. The same command
-    resumes an interrupted run, and picks up new footage.
+    resumes an interrupted run, and picks up new and changed footage.
     """
     from faceloom.building._request import Request
     from faceloom.building._run import Build
@@ -192,6 +196,7 @@ def build(
         caption=caption,
         trigger=trigger,
         captioner=captioner,
+        retry_failed=retry_failed,
     )
     job = Build(request, text_console())
     if plan and sample:

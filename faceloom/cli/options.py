@@ -172,3 +172,4 @@ Take = Annotated[
 SelectionSeed = Annotated[
     int | None, typer.Option("--seed", metavar="SEED", help="Seed for --take and the caps. Default: 0.")
 ]
+RetryFailed = Annotated[bool, typer.Option("--retry-failed", help="Decide the clips that have failed again.")]

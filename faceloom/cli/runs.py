@@ -16,6 +16,7 @@ from faceloom.cli.options import (
     Overrides,
     PlanOnly,
     RayAddress,
+    RetryFailed,
     Sample,
 )
 from faceloom.runtime import logs
@@ -59,14 +60,17 @@ def curate(
     address: RayAddress = None,
     log_file: LogFile = None,
     measures: Measures = None,
+    retry_failed: RetryFailed = False,
 ) -> None:
     """Decide every clip of a manifest, and write the kept ones as WebDataset shards with checksums."""
+    from faceloom.curation._batches import read_current
+    from faceloom.curation._revisions import find_failed, plan_revision
     from faceloom.curation.config import CurationConfig, with_measures
     from faceloom.curation.display import outcome_table, plan_rows, plan_table
-    from faceloom.curation.ledger import read_ledger
+    from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.model_files import fetch_large_models, weights
     from faceloom.curation.notes import _small_faces_note, plan_notes
-    from faceloom.curation.preflight import advice, pool_sizes, prepare
+    from faceloom.curation.preflight import _prepare, advice, pool_sizes
     from faceloom.curation.run import Runner
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
@@ -81,7 +85,8 @@ def curate(
     with attempts(settings.storage):
         if not plan or sample:
             fetch_large_models(settings)
-        prepared = prepare(settings, manifest, out, limit, all_statistics)
+        failed = find_failed(out, open_manifest(manifest), limit) if retry_failed else []
+        prepared = _prepare(settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed))
         for note in plan_notes(prepared, settings):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if prepared.finished and not plan:
@@ -113,7 +118,7 @@ def curate(
             log = log_file or logs.default_file(out, "curate")
             with logs.log_file(log, command="curate"), progress_display(console, "curating") as report:
                 Runner(prepared, sizes, report).run()
-        console.print(outcome_table(read_ledger(out, ["of_clip", "outcome", "rule", "error"])))
+        console.print(outcome_table(read_current(out, ["of_clip", "outcome", "rule", "error"])))
         if small := _small_faces_note(out, prepared.config):
             console.print(f"note: {small}", highlight=False, soft_wrap=True)
 

@@ -16,7 +16,9 @@ from faceloom.shards._format.catalogue_files import erase_blocks
 from faceloom.shards._format.decisions import Decision, write_decisions
 from faceloom.shards._format.measures import remove_rows
 from faceloom.shards._format.people import read_people, with_columns, write_people
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.relations import read_relations_table
+from faceloom.shards._format.sources import PATHS, hash_sources, read_sources
 from faceloom.shards._format.spreading import map_small
 from faceloom.shards._format.storage import (
     make_folder,
@@ -98,6 +100,24 @@ def erase_decisions(loss: Loss, _name: str) -> None:
 def erase_measures(loss: Loss, name: str) -> None:
     """Their records get the new checksums."""
     remove_rows(loss.root, loss.prepared, loss.gone, loss.trusted_parts(name) - loss.parts)
+
+
+def erase_sources(loss: Loss, name: str) -> None:
+    """A source that loses rows keeps a checksum, by which it stays out under another name."""
+    if not len(seen := read_sources(loss.root)) or not len(loss.rows):
+        return
+    gone, checksums, staying = set(loss.gone.to_pylist()), dict[int, str](), set[int]()
+    for _, rows in fragments(loss.root, ["clip_id", "dataset", "source_key", "file_checksum"], sorted(loss.parts)):
+        for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
+            if row["clip_id"] in gone:
+                checksums[source] = row.get("file_checksum") or checksums.get(source, "")
+            else:
+                staying.add(source)
+    at = pc.index_in(seen["source"], pa.array(list(checksums), pa.uint64()))
+    lost = pc.coalesce(pa.array(list(checksums.values()), pa.string()).take(at), seen["taken_down"])
+    is_gone = pc.is_in(seen["source"], pa.array(list(checksums.keys() - staying), pa.uint64()))
+    paths = {column: pc.if_else(is_gone, None, seen[column]) for column in PATHS}
+    write_table(loss.prepared / name, with_columns(seen, taken_down=lost, **paths))
 
 
 def erase_catalogue(loss: Loss, _name: str) -> None:

@@ -21,6 +21,7 @@ from faceloom.shards._format.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, rea
 from faceloom.shards._format.relations import RELATIONS_NAME, read_relations_table
 from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.signatures import SIGNATURE_FOLDER
+from faceloom.shards._format.sources import SOURCES_NAME, read_sources
 from faceloom.shards._format.tar_check import Problem
 from faceloom.shards._format.worse_copies import COPIES_NAME, COPIES_REPAIR, read_copies
 from faceloom.shards.dataset import (
@@ -170,6 +171,7 @@ KINDS = (
     Kind(_TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
     Kind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    Kind(SOURCES_NAME, checking.by_reading(read_sources), NOTHING, erasing.erase_sources, "remade"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
     Kind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),

@@ -1,21 +1,74 @@
-"""What a build has last seen of each source: where it lies, and its stamp."""
+"""``sources.parquet``: what a build has last seen of each source. Without it, the next build reads all sources once."""
 
+import hashlib
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from numpy.typing import NDArray
+
+from faceloom.errors import UserError
+from faceloom.shards._format.inventory import open_if_there
+
+SOURCES_NAME = "sources.parquet"
+PATHS = ("path", "audio_path")
+SCHEMA = pa.schema(
+    [
+        ("source", pa.uint64()),
+        ("revision", pa.int32()),
+        ("size", pa.int64()),
+        ("stamp", pa.uint64()),
+        *((name, pa.string()) for name in PATHS),
+        ("taken_down", pa.string()),
+    ]
+)
+"""``size`` and ``stamp`` hold only while the source has this ``revision``. The paths are null unless it has moved.
+``taken_down`` is the checksum of a file that has lost clips, or "" if that is unknown."""
+
+
+def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
+    """A hash for each row of these columns."""
+    joined = pc.binary_join_element_wise(*(each.cast(pa.string()).fill_null("") for each in columns), "\0")
+    digests = (hashlib.blake2b(text, digest_size=8).digest() for text in joined.cast(pa.binary()).to_pylist())
+    return np.frombuffer(b"".join(digests), ">u8").astype(np.uint64)
+
+
+def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:
+    """The ``source`` of each row of a ledger or manifest."""
+    return hash_texts(rows["dataset"], rows["source_key"])
+
+
+def read_sources(root: Path) -> pa.Table:
+    """The table of the dataset ``root``; empty without one. Raises :class:`UserError` if it cannot be read."""
+    try:
+        if (source := open_if_there(root, SOURCES_NAME)) is None:
+            return SCHEMA.empty_table()
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
+            return file.read(use_threads=False).cast(SCHEMA)
+    except (pa.ArrowException, OSError, ValueError) as error:
+        raise UserError(
+            f"{root / SOURCES_NAME} cannot be read ({error}); delete it, and run the same `faceloom build` again"
+        ) from None
 
 
 class Moves:
     """Where the files of the dataset ``root`` lie that have moved since they were decided. Make one for each command."""
 
     def __init__(self, root: Path) -> None:
-        self._root = root
-        self._was = self._now = pa.array([], pa.string())
+        sources = read_sources(root).select(["source", *PATHS])
+        self._moved = sources.filter(sources["path"].is_valid()).sort_by("source").combine_chunks()
 
     def follow(self, rows: pa.Table) -> pa.Table:
         """``rows`` of the ledger with today's ``path`` and ``audio_path``. They need ``dataset`` and ``source_key``."""
-        for name in {"path", "audio_path"}.intersection(rows.column_names):
-            moved = self._now.take(pc.index_in(rows[name], self._was))
-            rows = rows.set_column(rows.column_names.index(name), name, pc.coalesce(moved, rows[name]))
+        if not len(self._moved) or not len(rows):
+            return rows
+        known, wanted = np.asarray(self._moved["source"]), hash_sources(rows)
+        nearest = np.minimum(np.searchsorted(known, wanted), len(known) - 1)
+        moved = self._moved.take(pa.array(nearest, mask=known[nearest] != wanted))
+        for name in set(PATHS).intersection(rows.column_names):
+            was = rows[name].cast(pa.string())
+            now = pc.if_else(was.is_valid(), pc.coalesce(moved[name], was), was)
+            rows = rows.set_column(rows.column_names.index(name), rows.field(name).with_type(pa.string()), now)
         return rows

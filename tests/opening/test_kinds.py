@@ -30,7 +30,16 @@ from tests.shards.test_takedown import texts
 ROOT = Path(__file__).parents[2]
 OF_KILLED_RUNS = {"dataset.next.json", "captions-in-progress", "next", "trial", "driver*.json"}
 # Stated here, too, so that a wrong declaration fails.
-MAY_BE_DELETED = {"README.md", "inventory.json", "signatures", "telemetry", "lengths.npy", "catalogue", *OF_KILLED_RUNS}
+MAY_BE_DELETED = {
+    "README.md",
+    "inventory.json",
+    "signatures",
+    "telemetry",
+    "lengths.npy",
+    "sources.parquet",
+    "catalogue",
+    *OF_KILLED_RUNS,
+}
 UNCHECKED = {"README.md", *OF_KILLED_RUNS} - {"dataset.next.json"}
 READERS = (
     faceloom.open,

@@ -12,6 +12,7 @@ from faceloom.shards._format.decisions import Decision, Place
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import Places, anchors, place_of, read_samples
 from faceloom.shards._format.receipts import kept_out, read_receipts
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.verdicts import OF_PEOPLE, people_at
 
 _Change = Callable[[tuple[Place, ...]], tuple[Place, ...]]
@@ -23,6 +24,8 @@ def to_inherit(earlier: Path, theirs: Sequence[Decision], dataset: Path, own: Se
     removed = {name for receipt in read_receipts(dataset) for name in receipt.removed_decisions}
     if not (new := [each for each in theirs if each.id not in known and each.id not in removed]):
         return []
+    replaced = set(read_replaced(earlier).ids.to_pylist())  # their captions describe other pictures
+    new = [each for each in new if each.action != "caption" or not replaced & {place.sample for place in each.places}]
     renaming = Renaming(earlier, dataset)
     new = _with_other_anchors(earlier, list(map(renaming, _with_times(earlier, new))), renaming)
     if kept_out(dataset).keys - kept_out(earlier).keys:

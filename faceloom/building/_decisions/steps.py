@@ -65,7 +65,7 @@ def _follow_renamed(dataset: Path) -> list[str]:
 def count_drops(table: SampleTable) -> list[str]:
     """Lines that tell of the drops in ``table``."""
     dataset, lines = table.root, []
-    if dropped := len(table.left_out("not_dropped")):
+    if dropped := len(table.sources.dropped):
         lines.append(
             f"note: exports and training leave out {counted(dropped, 'sample', grouped=True)} dropped in review; "
             f"to see them: faceloom review {shlex.quote(str(dataset))}"

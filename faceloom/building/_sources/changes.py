@@ -1,0 +1,40 @@
+"""Finds the sources whose files are no longer the files that were judged."""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.building._sources.contents import Contents
+from faceloom.building._sources.tables import Flags, flags, hash_originals, parse_sizes, strip_audio
+
+
+def find_changed(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> tuple[Flags, Flags]:
+    """Which sources have changed, and which could not be read to find out. The tables have the same sources in each row.
+
+    A file is read only if it has another stamp than it was ``seen`` with, and the size that was ``judged``.
+    """
+    was_seen, has_checksum = flags(seen["source"].is_valid()), flags(judged["checksum"].is_valid())
+    is_there = flags(listed["stamp"].is_valid())
+    suspect = is_there & ~flags(pc.equal(listed["stamp"], seen["stamp"]))
+    size = pc.coalesce(parse_sizes(judged["checksum"]), seen["size"])
+    resized = flags(pc.not_equal(listed["size"], size)) & flags(
+        pc.greater_equal(pc.min_element_wise(listed["size"], size), 0)
+    )
+    never_read = was_seen & ~has_checksum & flags(judged["failed"])
+    changed = (suspect & (resized | never_read)) | (is_there & flags(judged["mixed"]))
+
+    to_read, unread = suspect & has_checksum & ~changed, np.zeros(len(listed), bool)
+    now, was = contents.read(listed.filter(to_read)), judged["checksum"].filter(to_read)
+    # Audio that was deleted changes nothing. Older datasets have no checksum for audio that they did not use.
+    with_audio = _has_audio(now) & (_has_audio(was) | was_seen[to_read])
+    with_audio &= flags(judged["duplicate_of"].is_null())[to_read]
+    changed[to_read] = flags(pc.not_equal(strip_audio(now), strip_audio(was))) | (
+        with_audio & flags(pc.not_equal(now, was))
+    )
+    unread[to_read] = flags(now.is_null())
+    # A duplicate was rejected unseen, for the sake of an original that is gone now.
+    return changed | (is_there & flags(pc.is_in(hash_originals(judged), listed["source"].filter(changed)))), unread
+
+
+def _has_audio(checksums: pa.Array | pa.ChunkedArray) -> Flags:
+    return flags(pc.match_substring(checksums, "+"))

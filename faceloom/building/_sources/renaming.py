@@ -1,0 +1,135 @@
+"""Gives renamed sources the names under which a dataset knows them. Ids, decisions and receipts all depend on these."""
+
+from collections import Counter
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.building._sources.contents import Contents
+from faceloom.building._sources.tables import (
+    NAMES,
+    Flags,
+    flags,
+    hash_originals,
+    look_up,
+    parse_sizes,
+    strip_audio,
+    with_columns,
+)
+from faceloom.curation.manifest._stamps import UNKNOWN
+from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
+from faceloom.shards._format.sources import hash_sources, hash_texts
+
+
+def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> pa.Table:
+    """``listed`` with the names and hashes that its sources have in ``judged``. ``seen`` is that dataset's last listing."""
+    last = look_up(seen, judged["source"])
+    judged = with_columns(judged, path=pc.coalesce(last["path"], judged["path"]), stamp=last["stamp"])
+    found = _match(listed, judged, contents)
+    if renamed := _find_renamed_datasets(listed, judged, found):
+        # New, changed and taken-down files of a renamed folder must get its old name, too.
+        old = pa.array(list(renamed.values())).take(pc.index_in(listed["dataset"], pa.array(list(renamed))))
+        listed = with_columns(listed, dataset=pc.coalesce(old, listed["dataset"]))
+        listed = with_columns(listed, source=hash_sources(listed))
+        found = _match(listed, judged, contents)
+    known = judged.select([*NAMES, "source"]).take(pa.array(found, mask=found < 0))
+    return with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
+
+
+def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np.int64]:
+    """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice, and cheap evidence comes first."""
+    found = np.array(pc.index_in(listed["source"], judged["source"]).fill_null(-1), np.int64)
+    for evidence in ("path", "stamp", "checksum"):
+        for columns in ([evidence, "source_key"], [evidence]):
+            # A list of clips may give one file many names, each for another span.
+            new = np.flatnonzero((found < 0) & (flags(listed["whole"]) | (len(columns) > 1)))
+            old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
+            if not len(new) or not len(old):
+                continue
+            ours, theirs = listed.take(new), judged.take(old)
+            if evidence == "checksum":
+                theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
+                ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
+            at, other = _pair(ours.select(columns), theirs.select(columns), unique=evidence == "stamp")
+            found[new[at]] = old[other]
+    return found
+
+
+def _read_if_alike(listed: pa.Table, checksums: pa.ChunkedArray, contents: Contents) -> pa.Array:
+    """The checksums of the videos that may have one of ``checksums``, going by their size; null for the others."""
+    sizes = parse_sizes(checksums).drop_null()
+    may_be = flags(pc.is_in(listed["size"], sizes)) | (flags(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes)))
+    may_be &= flags(listed["stamp"].is_valid())
+    return pc.replace_with_mask(
+        pa.nulls(len(listed), pa.string()), pa.array(may_be), strip_audio(contents.read(listed.filter(may_be)))
+    )
+
+
+def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
+    """The numbers of equal rows without a null. Rows that repeat are paired in order, unless they must be ``unique``."""
+    rows, keys = [], []
+    for table in (ours, theirs):
+        valid = np.flatnonzero(flags(table[0].is_valid()))
+        hashes = hash_texts(*table.take(valid).columns)
+        order = np.argsort(hashes, kind="stable")
+        hashes = hashes[order]
+        first, stop = np.searchsorted(hashes, hashes), np.searchsorted(hashes, hashes, "right")
+        counts = (stop - first == 1) | (not unique)
+        rows.append(valid[order][counts])
+        keys.append((hashes + (np.arange(len(hashes)) - first).astype(np.uint64))[counts])
+    _, at, other = np.intersect1d(keys[0], keys[1], return_indices=True)
+    return rows[0][at], rows[1][other]
+
+
+def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np.int64]) -> dict[str, str]:
+    """Old names by new ones. Half of the keys that both have must be the same files: two folders may share an intro."""
+    is_new = ~flags(pc.is_in(listed["dataset"], judged["dataset"].unique())) & (found >= 0)
+    ours, theirs = listed.select(NAMES).filter(is_new), judged.select(NAMES).take(found[is_new])
+    same_key = pc.equal(ours["source_key"], theirs["source_key"])
+    votes = Counter(zip(*(table["dataset"].filter(same_key).to_pylist() for table in (ours, theirs)), strict=True))
+    renamed, taken = dict[str, str](), set(listed["dataset"].unique().to_pylist())
+    for (new, old), count in votes.most_common():
+        keys = [
+            rows["source_key"].filter(pc.equal(rows["dataset"], name)) for rows, name in ((listed, new), (judged, old))
+        ]
+        if new not in renamed and old not in taken and 2 * count >= flags(pc.is_in(*keys)).sum():
+            renamed[new] = old
+            taken.add(old)
+    return renamed
+
+
+def find_returned(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> Flags:
+    """Which sources have lost clips in a takedown under another name, which the receipts would not recognise."""
+    lost, found = seen.filter(seen["taken_down"].is_valid()), np.zeros(len(listed), bool)
+    if len(lost):
+        is_known = flags(pc.is_in(listed["source"], judged["source"])) | flags(
+            pc.is_in(listed["source"], lost["source"])
+        )
+        new = listed.filter(is_new := ~is_known & flags(listed["whole"]))
+        checksums = strip_audio(lost["taken_down"])
+        stamps = lost["stamp"].filter(pc.equal(checksums, "")).drop_null()
+        same_bytes = pc.is_in(_read_if_alike(new, checksums, contents), checksums)
+        found[is_new] = flags(same_bytes) | flags(pc.is_in(new["stamp"], stamps))
+    return found
+
+
+def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:
+    """Write the clips whose ``source`` is in ``names`` to ``path``, with the dataset and the key that it has there."""
+    names = names.sort_by("source").combine_chunks()
+    sources = np.asarray(names["source"])
+
+    def find(hashes: NDArray[np.uint64]) -> pa.Table:
+        nearest = np.minimum(np.searchsorted(sources, hashes), len(sources) - 1)
+        return names.take(pa.array(nearest, mask=sources[nearest] != hashes))
+
+    def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
+        own, original = find(hash_sources(rows)), find(np.asarray(hash_originals(rows).fill_null(0)))
+        copied = pc.if_else(pc.equal(own["dataset"], original["dataset"]), original["source_key"], None)
+        table = with_columns(pa.table(rows), dataset=own["dataset"], source_key=own["source_key"], duplicate_of=copied)
+        table = table.filter(own["source"].is_valid())
+        return _with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})
+
+    write_batches((rename(rows) for _, rows in manifest._rows()), path)

@@ -1,0 +1,200 @@
+"""What a build does about renamed, changed, missing and failed sources, before it plans the curation."""
+
+import shlex
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.building._request import Request
+from faceloom.building._sources.changes import find_changed
+from faceloom.building._sources.contents import Contents
+from faceloom.building._sources.renaming import find_returned, recognise, write_renamed
+from faceloom.building._sources.tables import (
+    NAMES,
+    Flags,
+    flags,
+    list_sources,
+    look_up,
+    read_judged,
+    stamp_paths,
+    with_columns,
+)
+from faceloom.curation._revisions import Numbers, find_failed, plan_revision, read_revisions
+from faceloom.curation.manifest._stamps import MISSING
+from faceloom.curation.manifest._unboxed import find_taken_down
+from faceloom.curation.manifest.clips import Manifest, open_manifest
+from faceloom.curation.manifest.ingest import _printable
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, hash_sources, read_sources
+from faceloom.shards._format.storage import write_table
+from faceloom.shards.dataset import _Revision
+
+_NAMED = 10
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """How the listed footage differs from the footage that ``dataset`` has judged."""
+
+    dataset: Path
+    revision: _Revision | None
+    continues: bool
+    """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
+    lines: list[str]
+    seen: pa.Table | None
+    """The new ``sources.parquet``; None if it stays as it is."""
+    reads_analysis: bool
+    """Whether the ledger lacks checksums, so that each build needs the analysis for them."""
+
+    def store(self) -> None:
+        """Remember the listing. The caller holds a lease."""
+        if self.seen is not None:
+            write_table(self.dataset / SOURCES_NAME, self.seen)
+
+
+def compare_sources(request: Request, path: Path, reused: Path | None, join: Callable[[], object]) -> Comparison:
+    """Compare the manifest at ``path`` with the dataset, and give its sources their names from there or from ``reused``.
+
+    Writes nothing to the output. ``join`` joins a running cluster. Raises :class:`UserError`.
+    """
+    dataset, contents = request.dataset, Contents(join)
+    revisions, stored = read_revisions(dataset), read_sources(dataset)
+    judged = read_judged(dataset, revisions)
+    seen = stored if reused is None else _merge(stored, _list_taken_down(reused))
+    known = [] if reused is None else [(read_judged(reused, read_revisions(reused)), read_sources(reused))]
+    manifest, listed, lines = _rename(path, [*known, (judged, seen)], contents)
+    was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
+    numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
+    counts = np.asarray(listed["row"]) < manifest.count(request.limit)
+
+    # A kill may have come between storing a stamp and storing the revision that it holds for.
+    valid = with_columns(last, stamp=pc.if_else(pc.equal(last["revision"], numbers), last["stamp"], None))
+    changed, unread = find_changed(
+        with_columns(listed, stamp=pc.if_else(counts, listed["stamp"], None)), was, valid, contents
+    )
+    barred = _find_barred(dataset, manifest, with_columns(was, source=listed["source"]), changed)
+    changed &= ~barred
+    failed = find_failed(dataset, manifest, request.limit) if request.retry_failed else []
+    revision = plan_revision(dataset, listed["source"].filter(changed).to_pylist(), failed)
+    numbers[changed] = len(revisions) + 1
+
+    is_missing, is_judged = flags(pc.equal(listed["size"], MISSING)), flags(was["source"].is_valid())
+    is_settled = counts & ~unread & ~barred & ~(is_missing & flags(last["source"].is_valid()))
+    now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
+    seen = _merge(now.filter(counts | is_judged), seen)
+    missing = _find_missing(judged, seen, listed["source"].filter(~is_missing))
+    again = "the file has changed, and is decided again; its earlier samples are left out"
+    lines += _tell(listed.filter(changed & is_judged), again)
+    lines += _tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
+    lines += _tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
+    lines += _tell_missing(request, missing)
+    if request.retry_failed:
+        lines.append(f"trying {counted(len(failed), 'failed clip', grouped=True)} again")
+    continues = not is_missing.all() and _continues(listed, judged, missing)
+    return Comparison(
+        dataset, revision, continues, lines, None if seen.equals(stored) else seen, bool(flags(judged["older"]).any())
+    )
+
+
+def name_missing(request: Request) -> list[str]:
+    """A note on the files that the dataset misses, for footage in which nothing could be listed."""
+    judged = read_judged(request.dataset, read_revisions(request.dataset))
+    return [*_tell_missing(request, _find_missing(judged, read_sources(request.dataset), pa.array([], pa.uint64())))]
+
+
+def _rename(
+    path: Path, known: list[tuple[pa.Table, pa.Table]], contents: Contents
+) -> tuple[Manifest, pa.Table, list[str]]:
+    """Rewrite the manifest, if need be. ``known`` has what each dataset has judged and seen; the last one decides."""
+    manifest = open_manifest(path)
+    given = listed = list_sources(manifest)
+    for judged, seen in known:
+        listed = recognise(listed, judged, seen, contents)
+    everything = pa.concat_tables(judged.select(["source"]) for judged, _ in known)
+    returned = find_returned(listed, everything, known[-1][1], contents)
+    lines = [*_tell(given.filter(returned), "left out, because clips of this file were taken down under another name")]
+    if returned.all():
+        raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
+    if returned.any() or not listed["source"].equals(given["source"]):
+        write_renamed(manifest, with_columns(listed.select(NAMES), source=given["source"]).filter(~returned), path)
+        manifest, listed = open_manifest(path), listed.filter(~returned)
+        listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(_hash_clips(manifest))))
+    judged, seen = (look_up(table, listed["source"]) for table in known[-1])
+    if moved := int(flags(pc.not_equal(listed["path"], pc.coalesce(seen["path"], judged["path"]))).sum()):
+        lines.append(f"recognised {counted(moved, 'moved or renamed video', grouped=True)}")
+    return manifest, listed, lines
+
+
+def _hash_clips(manifest: Manifest) -> np.ndarray:
+    return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(None, NAMES)])
+
+
+def _find_barred(dataset: Path, manifest: Manifest, judged: pa.Table, changed: Flags) -> Flags:
+    """Which ``changed`` sources have lost anything in a takedown. Under new ids, that would come back."""
+    barred = np.zeros(len(judged), bool)
+    if changed.any() and (taken_down := kept_out(dataset)):
+        barred[changed] = [bool(row["path"]) and taken_down.may_show(row) for row in judged.filter(changed).to_pylist()]
+        sources, of_clips = np.asarray(judged["source"]), _hash_clips(manifest)
+        barred |= np.isin(sources, of_clips[find_taken_down(manifest, np.isin(of_clips, sources[changed]), taken_down)])
+    return barred
+
+
+def _describe(listed: pa.Table, judged: pa.Table, last: pa.Table, is_settled: Flags) -> pa.Table:
+    """The new rows of ``sources.parquet``. A source keeps its ``last`` stamp until its content is settled."""
+    has_moved = flags(judged["scattered"])
+    for name in PATHS:
+        has_moved |= flags(pc.not_equal(listed[name], judged[name]))
+    columns = {name: pc.if_else(is_settled, listed[name], last[name]) for name in ("revision", "size", "stamp")}
+    columns |= {name: pc.if_else(has_moved, listed[name], None) for name in PATHS}
+    return with_columns(last, source=listed["source"], **columns)
+
+
+def _list_taken_down(dataset: Path) -> pa.Table:
+    seen = read_sources(dataset)
+    lost = seen.filter(seen["taken_down"].is_valid())
+    return with_columns(lost, **{name: pa.nulls(len(lost), pa.string()) for name in PATHS})
+
+
+def _merge(rows: pa.Table, older: pa.Table) -> pa.Table:
+    others = older.filter(pc.invert(pc.is_in(older["source"], rows["source"])))
+    return pa.concat_tables([rows.cast(SCHEMA), others]).sort_by("source")
+
+
+def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.ChunkedArray | pa.Array) -> pa.Table:
+    """The judged sources whose files are gone. A source that is merely not listed this time is not."""
+    others = judged.filter(pc.invert(pc.is_in(judged["source"], present)))
+    paths = pc.coalesce(look_up(seen, others["source"])["path"], others["path"])
+    return others.filter(stamp_paths(paths)["size"] == MISSING)
+
+
+def _continues(listed: pa.Table, judged: pa.Table, missing: pa.Table) -> bool:
+    """People download one part of a dataset after the other, and delete the last to make room."""
+    if flags(pc.is_in(missing["dataset"], listed["dataset"].unique())).any():
+        return True
+    archive, is_member, _ = listed["path"][0].as_py().partition("!/")
+    members = judged["path"].filter(pc.match_substring(judged["path"], "!/"))
+    return bool(is_member and flags(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
+
+
+def _tell_missing(request: Request, missing: pa.Table) -> Iterator[str]:
+    has_failed = flags(missing["failed"])
+    yield from _tell(missing.filter(has_failed), "the file is missing")
+    if len(gone := missing.filter(~has_failed)):
+        key = _printable(gone["source_key"][0].as_py()) if len(gone) == 1 else "KEY"
+        command = shlex.join(["faceloom", "takedown", str(request.out), "--source", key])
+        yield from _tell(
+            gone,
+            f"the file is missing, but its clips stay; drop them in `faceloom review`, or for good with: {command}",
+        )
+
+
+def _tell(sources: pa.Table, what: str) -> Iterator[str]:
+    if len(sources):
+        more = f", … {len(sources):,} in all" if len(sources) > _NAMED else ""
+        yield f"note: {', '.join(map(_printable, sources['source_key'][:_NAMED].to_pylist()))}{more}: {what}"

@@ -1,0 +1,124 @@
+"""The sources of a manifest and of a dataset, as tables with one row for each."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.curation._pipeline.stored_checksums import read_stored_checksums
+from faceloom.curation._revisions import read_rows
+from faceloom.curation.manifest._stamps import STAMP, read_stamps
+from faceloom.curation.manifest.clips import Manifest
+from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts
+from faceloom.shards.dataset import RECORD_NAME, _Revision
+
+Flags = NDArray[np.bool_]
+NAMES = ["dataset", "source_key"]
+_OF_SOURCE = [*NAMES, *PATHS, "duplicate_of"]
+_STAMPED_ROWS = 65_536
+
+
+def list_sources(manifest: Manifest) -> pa.Table:
+    """The first ``row`` of each ``source``, with its ``size`` and ``stamp``, and whether it lists the ``whole`` file.
+
+    The stamp covers the file's name without its folder, and its audio file. It is null if the storage gives no version.
+    """
+    rows = pa.Table.from_batches(batch for _, batch in manifest._rows(None, [*_OF_SOURCE, "t0_s", "t1_s"]))
+    whole = pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())
+    rows = _first_of_each(with_columns(rows.select(_OF_SOURCE), whole=whole, row=np.arange(len(rows))))
+    videos, audio = stamp_paths(rows["path"]), stamp_paths(rows["audio_path"])
+    names = pc.replace_substring_regex(rows["path"], "(?s)^.*/", "")
+    stamps = hash_texts(names, pa.array(videos["version"]), pa.array(audio["version"]))
+    return with_columns(rows, size=videos["size"], stamp=pa.array(stamps, mask=videos["version"] == 0))
+
+
+def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
+    """As :func:`read_stamps`; zeros for a null."""
+    stamps, given = np.zeros(len(paths), STAMP), paths.drop_null()
+    slices = (given.slice(at, _STAMPED_ROWS) for at in range(0, len(given), _STAMPED_ROWS))
+    stamps[flags(paths.is_valid())] = read_stamps(path for some in slices for path in some.to_pylist())
+    return stamps
+
+
+def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
+    """The first row of each ``source`` in the ledger, and the ``checksum`` of its files, if that is known.
+
+    A source is ``mixed`` if it changed while it was decided, ``scattered`` if it moved then, and ``failed`` if all rows are.
+    An ``older`` one has its checksum only in the stored analysis, if at all.
+    """
+    columns = [*_OF_SOURCE, "clip_id", "part", "outcome", "error", "file_checksum"]
+    blocks = [
+        rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).select(columns)
+        for rows in read_rows(dataset, revisions, [name for name in columns if name != "part"])
+    ]
+    rows = pa.concat_tables(blocks) if blocks else pa.schema(dict.fromkeys(columns, pa.string())).empty_table()
+    has_failed, checksums = flags(pc.equal(rows["outcome"], "failed")), rows["file_checksum"]
+    is_older = flags(checksums.is_null()) & flags(rows["duplicate_of"].is_null()) & ~has_failed
+    if is_older.any() and (dataset / RECORD_NAME).exists():
+        stored = read_stored_checksums(dataset, rows["part"].filter(is_older).unique().to_pylist())
+        checksums = pc.coalesce(checksums, stored["source"].take(pc.index_in(rows["clip_id"], stored["clip_id"])))
+    marks = pa.table(
+        {
+            "source": hash_sources(rows),
+            "row": np.arange(len(rows)),
+            "checksum": checksums,
+            "video": strip_audio(checksums),
+            "path": pc.index_in(rows["path"], rows["path"]),
+            "failed": has_failed,
+            "changing": flags(pc.equal(rows["error"], "SourceChangedError")),
+        }
+    )
+    counts = [("video", "count_distinct"), ("path", "count_distinct"), ("failed", "all"), ("changing", "any")]
+    each = marks.group_by("source", use_threads=False).aggregate([("row", "min"), ("checksum", "max"), *counts])
+    each = each.sort_by("row_min")
+    first = rows.select(_OF_SOURCE).take(each["row_min"])
+    originals = pc.index_in(hash_originals(first), each["source"])
+    return with_columns(
+        first,
+        source=each["source"],
+        checksum=pc.coalesce(each["checksum_max"], each["checksum_max"].take(originals)),
+        mixed=pc.or_(each["changing_any"], pc.greater(each["video_count_distinct"], 1)),
+        scattered=pc.greater(each["path_count_distinct"], 1),
+        failed=each["failed_all"],
+        older=is_older[np.asarray(each["row_min"])],
+    )
+
+
+def hash_originals(rows: pa.Table | pa.RecordBatch) -> pa.Array:
+    """The source that each row is a duplicate of; null for none."""
+    hashes, is_copy = np.zeros(len(rows), np.uint64), flags(rows["duplicate_of"].is_valid())
+    hashes[is_copy] = hash_texts(rows["dataset"].filter(is_copy), rows["duplicate_of"].filter(is_copy))
+    return pa.array(hashes, mask=~is_copy)
+
+
+def strip_audio(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
+    """The checksums of the videos alone."""
+    return pc.list_element(pc.split_pattern(checksums, "+"), 0)
+
+
+def parse_sizes(checksums: pa.ChunkedArray) -> pa.ChunkedArray:
+    """The bytes of the videos; null where they are unknown."""
+    return pc.struct_field(pc.extract_regex(checksums, r"^(?P<size>\d+):"), 0).cast(pa.int64())
+
+
+def look_up(table: pa.Table, sources: pa.ChunkedArray | pa.Array) -> pa.Table:
+    """The row of ``table`` for each of ``sources``; nulls where it has none."""
+    return table.take(pc.index_in(sources, table["source"]))
+
+
+def flags(values: pa.ChunkedArray | pa.Array) -> Flags:
+    """Booleans, of which null is false."""
+    return np.array(values.fill_null(False), bool)
+
+
+def with_columns(table: pa.Table, **columns: object) -> pa.Table:
+    """``table`` with these columns added or replaced."""
+    return pa.table({name: table[name] for name in table.column_names} | columns)
+
+
+def _first_of_each(rows: pa.Table) -> pa.Table:
+    sources = hash_sources(rows)
+    return with_columns(rows, source=sources).take(np.sort(np.unique(sources, return_index=True)[1]))

@@ -1,0 +1,285 @@
+"""Changed, renamed, missing and failed sources. The plan and the files are real; a stand-in decides the clips without Ray.
+
+``tests/e2e/test_changed_footage.py`` has real verdicts and an export.
+"""
+
+import io
+import os
+import shutil
+from contextlib import suppress
+from types import SimpleNamespace
+
+import av
+import numpy as np
+import pytest
+from rich.console import Console
+
+from faceloom.building import _setup
+from faceloom.building._curating import curate
+from faceloom.building._request import Request
+from faceloom.building._sources import contents
+from faceloom.curation import run as running
+from faceloom.curation._lengths import LengthReader
+from faceloom.curation._pipeline.fetch import read_checksum
+from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.footage.video import VideoError
+from faceloom.curation.ledger import Decision, read_ledger
+from faceloom.curation.rules.outcome import Failed, Rejected
+from faceloom.errors import UserError
+from faceloom.shards._format.replaced import read_replaced
+from faceloom.shards._format.sources import Moves
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import location
+from faceloom.storage.transfers import StorageConfig
+
+SETTINGS = ["flow.model=none", "face.encoder=none", "run.block_clips=2"]
+
+
+class Killed(BaseException):
+    pass
+
+
+def video(mark, seconds=4):
+    """Videos of one length have one size, so only their content tells them apart."""
+    with av.open(data := io.BytesIO(), "w", "mp4") as container:
+        stream = container.add_stream("mpeg4", rate=1, width=16, height=16)
+        for _ in range(seconds):
+            container.mux(stream.encode(av.VideoFrame.from_ndarray(np.zeros((16, 16, 3), np.uint8))))
+        container.mux(stream.encode())
+    return data.getvalue() + b"\0\0\0\x09free" + mark.encode()
+
+
+class Studio:
+    def __init__(self, folder):
+        self.footage, self.out, self.dataset = folder / "talks", folder / "out", folder / "out/dataset"
+        self.failing, self.blocks, self.checksums = set(), None, True
+        self.footage.mkdir()
+        for name in "abc":
+            self.put(f"{name}.mp4", name)
+
+    def put(self, name, *content):
+        (self.footage / name).write_bytes(video(*content))
+
+    def build(self, footage=None, out=None, **options):
+        """Returns the keys of the clips that were decided."""
+        self.decided, self.read, self.output = [], [], io.StringIO()
+        request = Request(footage or self.footage, out or self.out, overrides=SETTINGS, **options)
+        setup = _setup.Setup(request, Console(file=self.output))
+        with suppress(Killed), setup.listing() as manifest:
+            curate(setup, manifest)
+        return self.decided
+
+    def run(self, runner):
+        for number, (block, clips) in enumerate(runner._plan.blocks()):
+            if number == self.blocks:
+                raise Killed
+            runner.committed(block, runner.write(block, [self.decide(clip) for clip in clips], []))
+
+    def decide(self, clip):
+        self.decided.append(clip.source_key)
+        outcome, checksum = Rejected("no_face", 0.0, 1.0), None
+        try:
+            checksum = read_checksum(clip, StorageConfig()) if self.checksums and not clip.duplicate_of else None
+        except VideoError as error:
+            outcome = Failed("probe", type(error).__name__, str(error))
+        if (clip.source_key, int(clip.t0_s // 60)) in self.failing:
+            outcome = Failed("face", "WorkerDied", "")
+        return Decision(clip, outcome, _file_checksum=checksum)
+
+    def rows(self, column="source_key"):
+        ledger = read_ledger(self.dataset)
+        assert len(ledger["clip_id"].unique()) == len(ledger)
+        return sorted(Moves(self.dataset).follow(read_replaced(self.dataset).without(ledger))[column].to_pylist())
+
+
+@pytest.fixture
+def studio(tmp_path, monkeypatch):
+    made = Studio(tmp_path)
+    monkeypatch.delenv("RAY_ADDRESS", raising=False)
+    monkeypatch.setattr(_setup, "connect", lambda _: None)
+    monkeypatch.setattr(_setup, "bring_to_node", lambda _: None)
+    monkeypatch.setattr(LengthReader, "_of_files", lambda _, paths: [local_length_s(path, 90) for path in paths])
+    monkeypatch.setattr(running, "write_block", SimpleNamespace(remote=running.write_block._function))
+    monkeypatch.setattr(running.Runner, "_measure_service", lambda _: None)
+    monkeypatch.setattr(running.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: made.run(runner)))
+    monkeypatch.setattr(
+        contents, "read_checksum", lambda clip, how: made.read.append(clip.path[-5:]) or read_checksum(clip, how)
+    )
+    return made
+
+
+ABC = ["a.mp4", "b.mp4", "c.mp4"]
+
+
+def test_other_bytes_are_decided_again_and_a_new_date_is_not(studio):
+    assert (studio.build(), studio.read) == (ABC, [])
+    blocks = {path: path.read_bytes() for path in studio.dataset.glob("*/part-*")}
+    os.utime(studio.footage / "a.mp4", (1, 1))
+    studio.put("b.mp4", "x")
+    studio.put("c.mp4", "c", 180)
+    assert (studio.build(), studio.read) == (["b.mp4", *["c.mp4"] * 3], ["a.mp4", "b.mp4"])
+    assert "b.mp4, c.mp4: the file has changed" in studio.output.getvalue()
+    assert (studio.build(), studio.read) == ([], [])
+    studio.put("c.mp4", "c")
+    assert (studio.build(), studio.rows()) == (["c.mp4"], ABC)
+    assert all(path.read_bytes() == data for path, data in blocks.items())
+
+
+@pytest.mark.parametrize(("blocks", "lost"), [(0, "dataset.next.json"), (1, None), (1, "sources.parquet")])
+def test_a_killed_revision_is_unseen_and_resumes(studio, blocks, lost):
+    studio.build()
+    before, studio.blocks = DatasetRecord.load(studio.dataset), blocks
+    for name, mark in zip(ABC, "xyz", strict=True):
+        studio.put(name, mark)
+    first, studio.blocks = studio.build(), None
+    assert DatasetRecord.load(studio.dataset) == before
+    if lost:
+        (studio.dataset / lost).unlink()
+    assert first + studio.build() == studio.rows() == ABC
+    assert studio.rows("revision") == [1, 1, 1]
+
+
+def test_a_deleted_record_is_rebuilt_with_its_revisions(studio):
+    studio.build()
+    studio.put("b.mp4", "x")
+    studio.build()
+    before = studio.rows("clip_id")
+    (studio.dataset / "dataset.json").unlink()
+    assert (studio.build(), studio.rows("clip_id")) == ([], before)
+
+
+def test_a_file_that_changes_before_its_turn_gets_new_pieces(studio):
+    studio.blocks = 1
+    studio.build()
+    studio.put("c.mp4", "c", 180)
+    studio.blocks = None
+    assert studio.build() == ["c.mp4"] * 3
+
+
+def test_only_the_failed_piece_is_tried_again(studio):
+    studio.put("c.mp4", "c", 180)
+    studio.failing = {("a.mp4", 0), ("c.mp4", 1)}
+    studio.build()
+    starts = studio.rows("t0_s")
+    assert studio.build() == []
+    studio.failing = {("c.mp4", 1)}
+    assert studio.build(retry_failed=True) == ["a.mp4", "c.mp4"]
+    studio.failing = set()
+    assert studio.build(retry_failed=True) == ["c.mp4"]
+    assert (studio.build(retry_failed=True), studio.rows("outcome"), studio.rows("t0_s")) == (
+        [],
+        ["rejected"] * 5,
+        starts,
+    )
+
+
+@pytest.mark.parametrize("new_dates", [False, True])
+def test_a_renamed_folder_is_recognised_with_what_else_has_happened(studio, tmp_path, new_dates):
+    studio.build()
+    studio.footage = studio.footage.rename(tmp_path / "other")
+    for path in studio.footage.iterdir() if new_dates else ():
+        os.utime(path, (1, 1))
+    (studio.footage / "b.mp4").rename(studio.footage / "y.mp4")
+    studio.put("c.mp4", "x")
+    studio.put("d.mp4", "d", 5)
+    assert studio.build() == ["c.mp4", "d.mp4"]
+    assert sorted(studio.read) == ["a.mp4"] * new_dates + ["c.mp4", "y.mp4"]
+    assert studio.rows("dataset") == ["talks"] * 4
+    assert studio.rows("path") == sorted(map(str, studio.footage.iterdir()))
+    assert (studio.build(), studio.read) == ([], [])
+    assert "is missing" not in studio.output.getvalue()
+    studio.put("y.mp4", "z")
+    assert studio.build() == ["b.mp4"]
+
+
+def test_another_folder_with_the_same_names_replaces_nothing(studio, tmp_path):
+    studio.build()
+    (other := tmp_path / "other").mkdir()
+    studio.footage = other
+    for name, mark in zip(ABC, "xyz", strict=True):
+        studio.put(name, mark)
+    with pytest.raises(UserError, match="another dataset"):
+        studio.build()
+    studio.put("a.mp4", "a")
+    assert studio.build() == ["b.mp4", "c.mp4"]
+    assert not DatasetRecord.load(studio.dataset).revisions
+
+
+def test_a_duplicate_is_decided_when_its_original_changes(studio):
+    studio.put("b.mp4", "a")
+    studio.build()
+    studio.put("a.mp4", "x")
+    assert studio.build() == ["a.mp4", "b.mp4"]
+    assert len(set(studio.rows("file_checksum"))) == 3
+
+
+def test_audio_that_arrives_is_a_change_and_audio_that_goes_is_none(studio):
+    studio.build()
+    (studio.footage / "a.wav").write_bytes(b"RIFF")
+    assert studio.build() == ["a.mp4"]
+    (studio.footage / "a.wav").unlink()
+    assert studio.build() == []
+
+
+def test_missing_files_are_named_and_others_may_take_their_place(studio):
+    studio.build()
+    studio.build(studio.footage / "a.mp4")
+    assert "is missing" not in studio.output.getvalue()
+    (studio.footage / "b.mp4").unlink()
+    assert (studio.build(), studio.rows()) == ([], ABC)
+    assert f"faceloom takedown {studio.out} --source b.mp4" in studio.output.getvalue()
+    for path in studio.footage.iterdir():
+        path.unlink()
+    with pytest.raises(UserError, match="no video"):
+        studio.build()
+    assert "a.mp4, b.mp4, c.mp4: the file is missing, but its clips stay" in studio.output.getvalue()
+    studio.put("d.mp4", "d")
+    assert studio.build() == ["d.mp4"]
+
+
+def test_the_file_of_a_manifest_is_decided_when_it_arrives(studio, tmp_path):
+    studio.build(out=tmp_path / "first")
+    manifest = tmp_path / "first/manifest.parquet"
+    (studio.footage / "b.mp4").unlink()
+    studio.build(manifest)
+    assert studio.build(manifest, retry_failed=True) == []
+    assert "b.mp4: the file is missing" in studio.output.getvalue()
+    studio.put("b.mp4", "b")
+    assert (studio.build(manifest), studio.rows("outcome")) == (["b.mp4"], ["rejected"] * 3)
+
+
+def test_a_takedown_holds_for_changed_and_renamed_files(studio, run, tmp_path):
+    studio.build()
+    studio.footage = studio.footage.rename(tmp_path / "other")
+    studio.build()
+    run("takedown", studio.out, "--source", "a.mp4", "--source", "b.mp4", "--reason", "asked")
+    assert b"a.mp4" not in (studio.dataset / "sources.parquet").read_bytes()
+    studio.put("a.mp4", "x", 5)
+    shutil.move(studio.footage / "b.mp4", studio.footage / "y.mp4")
+    assert (studio.build(), studio.rows()) == ([], ["c.mp4"])
+    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["c.mp4"]
+    assert studio.build(out=tmp_path / "cut") == []
+
+
+def test_a_dataset_without_checksums_goes_by_the_size(studio):
+    studio.checksums = False
+    studio.build()
+    os.utime(studio.footage / "a.mp4", (1, 1))
+    studio.put("b.mp4", "b", 5)
+    assert (studio.build(), studio.read) == (["b.mp4"], [])
+
+
+def test_a_change_beyond_the_limit_waits(studio):
+    studio.build()
+    studio.put("c.mp4", "x")
+    studio.put("a.mp4", "y")
+    assert studio.build(limit=2) == ["a.mp4"]
+    assert studio.build() == ["c.mp4"]
+
+
+def test_remote_footage_goes_by_its_etags(studio, s3):
+    studio.footage = location(s3.put_folder(studio.footage, "talks"))
+    studio.build()
+    studio.put("a.mp4", "a")
+    studio.put("b.mp4", "x")
+    assert (studio.build(), studio.read) == (["b.mp4"], ["b.mp4"])
