@@ -72,7 +72,7 @@ class ShardedDataset:
     The dataset has the samples that every layer in ``fields`` has. Samples that ``faceloom encode`` could not encode are
     not in ``len(dataset)`` but in ``excluded_count``, and a warning names them.
 
-    It lacks the samples that were dropped in review. With ``leave_out``, it also lacks the rest of what ``faceloom train``
+    It lacks the dropped and the replaced samples. With ``leave_out``, it also lacks the rest of what ``faceloom train``
     leaves out: worse copies, and people who were not chosen. ``resuming`` is the state of a loader whose run goes on. The
     dataset then has the samples that the run began with, whatever was decided since.
 
@@ -102,8 +102,8 @@ class ShardedDataset:
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
-        join = Join.load(files, layers, expect or {})
         begun = None if resuming is None else resuming.get(skipped.KEY, {})
+        join = Join.load(files, layers, expect or {}, begun or ())
         self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
         self._ends = list(accumulate(self.shard_sizes))
         self._forget_files()

@@ -7,7 +7,7 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.storage import file_names
-from faceloom.shards._reading.files import DatasetFiles
+from faceloom.shards._reading.files import DatasetFiles, find_earlier
 from faceloom.shards._reading.skipped import KEY, Stored, left_out_now
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.dataset import DatasetRecord
@@ -33,7 +33,7 @@ class LeftOut:
         stored = read_record(job.out).get(KEY, {})
         data, held = stored.get("data", {}), stored.get("held_out", {})
         # A run may go on with another held-out dataset.
-        is_same = all(DatasetRecord.load(root).checksum in held for root in held_out)
+        is_same = all(each.checksum in held or find_earlier(each, held) for each in map(DatasetRecord.load, held_out))
         return cls(data, held if is_same else _now(job, held_out), _note(job, data))
 
     def record(self) -> dict[str, dict[str, Stored]]:
@@ -52,16 +52,21 @@ def _now(job: Job, roots: Sequence[Path]) -> Stored:
 
 def _note(job: Job, begun: Stored) -> str | None:
     try:
-        since = _ids(_now(job, job.data)) - _ids(begun) if begun else None
+        now, since, has_grown = _now(job, job.data) if begun else {}, 0, False
+        for record in map(DatasetRecord.load, job.data if begun else ()):
+            then = find_earlier(record, begun) or record.checksum
+            blocks = record.grown_from.get(then, record.manifest.blocks)
+            since += len(_ids(now.get(record.checksum, {}), blocks) - _ids(begun.get(then, {}), blocks))
+            has_grown |= blocks < record.manifest.blocks
     except UserError:  # the run needs none of these files
         return None
     if not since:
-        return None
+        return "note: the run does not get the samples that were added since it began" if has_grown else None
     return (
-        f"note: the run keeps {counted(len(since), 'sample', grouped=True)} that the data has left out since it began; "
+        f"note: the run keeps {counted(since, 'sample', grouped=True)} that the data has left out since it began; "
         "to train without them, start a new run"
     )
 
 
-def _ids(stored: Stored) -> set[tuple[str, str]]:
-    return {(base, clip) for base, parts in stored.items() for clips in parts.values() for clip in clips.split()}
+def _ids(by_part: dict[str, str], blocks: int) -> set[str]:
+    return {clip for part, clips in by_part.items() if int(part) < blocks for clip in clips.split()}

@@ -82,6 +82,10 @@ class _LabelledDataset(ShardedDataset):
 
         self._read_labels = read_labels
 
+    def _left_out(self) -> skipped.Stored:
+        # The checksum alone lets the run resume after the dataset has grown.
+        return super()._left_out() or skipped.stored(self._join.base, {})
+
     def read_file(self, i: int, field: str) -> Any:
         value = super().read_file(i, field)
         if field != "meta.json":

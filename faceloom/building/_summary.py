@@ -40,7 +40,9 @@ def count_yield(request: Request, exported: Exported) -> Totals:
     of_tars = record_contents(table, exported=request.target is not None)
     old = table.sources.barred.filter(table.sources.replaced.among(table.sources.barred))
     of_old = [f"note: exports and training leave out {describe_barred(old)}"] if len(old) else []
-    return Totals(result_of(request, exported.clips), [*of_old, *count_drops(table), *of_tars])
+    result = result_of(request, exported.clips)
+    retry = ["note: to try the failed clips again, add --retry-failed"] if result.failed else []
+    return Totals(result, [*retry, *of_old, *count_drops(table), *of_tars])
 
 
 @dataclass(frozen=True)

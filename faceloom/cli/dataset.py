@@ -98,6 +98,8 @@ def status(
         console.print(line, highlight=False, soft_wrap=True)
     if found.blocks:
         console.print(outcome_table(found.ledger))
+        if "failed" in found.ledger["outcome"].unique().to_pylist():
+            console.print("to try the failed clips again, give `build` or `curate` --retry-failed", soft_wrap=True)
         if found.time.seconds:
             console.print(_time_table(found.time))
     if clips:

@@ -23,7 +23,7 @@ commands = typer.Typer()
 _SHOWN = 20
 _VOICE = "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
 _NOT_REACHED = (
-    "the footage itself, and other manifests, lists and ledgers of pairs",
+    "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
     "other exports; the command that made one removes the clips from it",
     "other audit pages, contact sheets, and validation videos of training runs",
     "other builds of the same footage that were not named, also those made with --reuse: each has its own analysis",

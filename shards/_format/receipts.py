@@ -25,6 +25,7 @@ from faceloom.shards._format.inventory import expect_files, find_bytes, read_inv
 from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import file_names, make_folder, write_atomic
+from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote
 
 RECEIPTS_FOLDER, RECEIPT_FILES = "takedowns", "[!.]*.json"
@@ -63,13 +64,17 @@ def key_of(kind: str, name: str) -> str:
     Sources and persons are named ``DATASET/NAME``. A closed source keeps its samples, but gives no new ones: a face was taken
     down from it that nothing would recognise in another window. A ``lane`` that was taken down, and one that is
     ``doubtful``, have their :func:`lane_names`. A track that stays is ``beside`` a person whom its crop may show.
+    A source has ``lost`` something if any of its rows went. An ``archive`` is named by its path.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
 
 def file_key(path: str) -> str:
     """The key of a file, whichever link leads to it."""
-    return key_of("file", path if "://" in path else os.path.realpath(path))
+    if "://" in path:
+        return key_of("file", path)
+    file, *member = split_member(path) or [path]
+    return key_of("file", "!/".join([os.path.realpath(file), *member]))
 
 
 @dataclass(frozen=True)
@@ -104,8 +109,8 @@ class KeptOut:
 
     def may_show(self, clip: Mapping[str, Any]) -> bool:
         """Whether the frames of this clip's file may show somebody who was taken down. ``clip`` has ``path`` and source."""
-        closed = key_of("closed", f"{clip['dataset']}/{clip['source_key']}")
-        return bool(self.keys) and (closed in self.keys or file_key(clip["path"]) in self.keys)
+        keys = (key_of(kind, f"{clip['dataset']}/{clip['source_key']}") for kind in ("closed", "lost"))
+        return bool(self.keys) and (not self.keys.isdisjoint(keys) or file_key(clip["path"]) in self.keys)
 
     def knows(self, kind: str) -> bool:
         """Whether there is any key of this ``kind``."""
@@ -140,6 +145,8 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"
+    if member := split_member(clip.get("path") or ""):
+        yield "archive", member[0]
     # Without tracks, a clip counts as one.
     if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
         yield "track", track

@@ -1,6 +1,7 @@
 """Brings ``copies.parquet`` up to date.
 
-Tracks that copies and seams connect are a family. Each family is decided by itself, and again only if it gets a new track.
+Tracks that copies and seams connect are a family. Each family is decided by itself, and again only if it gets a new track,
+or has a replaced one.
 """
 
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.signatures import LOOKS_PER_S
 from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
 from faceloom.shards._matching.choice import decide_samples
@@ -44,19 +46,20 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         return copies
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
-        copies = _update(Search(root, record), copies)
+        copies = _update(Search(root, record), copies, Replaced(root, record))
         write_copies(root, copies, record.checksum)
     return copies
 
 
-def _update(search: Search, before: pa.Table) -> pa.Table:
+def _update(search: Search, before: pa.Table, replaced: Replaced) -> pa.Table:
     found = search.find()
     if not len(found.alignments):
         return SCHEMA.empty_table()
     known = found.known if found.base and found.base == base_of(before) else 0
     family = _find_families(search.tracks, found.alignments)
-    changed = np.flatnonzero(np.isin(family, family[known:]) & (np.bincount(family)[family] > 1))
-    tables = [SCHEMA.empty_table(), *_decide(search, found.alignments, family, changed)]
+    is_open = (np.arange(len(family)) >= known) | replaced.among(search.tracks)
+    changed = np.flatnonzero(np.isin(family, family[is_open]) & (np.bincount(family)[family] > 1))
+    tables = [SCHEMA.empty_table(), *_decide(search, found.alignments, family, changed, replaced)]
     if known:
         tables.append(before.filter(pc.invert(pc.is_in(before["track"], pa.concat_tables(tables)["track"]))))
     return _join(tables)
@@ -79,7 +82,7 @@ def _find_families(tracks: pa.Table, alignments: Ints) -> Ints:
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _decide(search: Search, alignments: Ints, family: Ints, changed: Ints) -> Iterator[pa.Table]:
+def _decide(search: Search, alignments: Ints, family: Ints, changed: Ints, replaced: Replaced) -> Iterator[pa.Table]:
     """The rows for the tracks ``changed``, which are whole families."""
     task = np.full(len(family), -1)
     task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // _IN_TASK
@@ -88,6 +91,7 @@ def _decide(search: Search, alignments: Ints, family: Ints, changed: Ints) -> It
         some = tasks[start : start + _TASKS]
         numbers = np.flatnonzero(np.isin(task, some))
         tracks = search.fetch(numbers).append_column("number", [numbers])
+        tracks = tracks.append_column("replaced", [replaced.among(tracks)])
         jobs = [(tracks.filter(task[numbers] == each), alignments[of_alignments == each]) for each in some]
         del tracks
         yield from map_tasks(_decide_task, jobs, "group")
@@ -97,7 +101,8 @@ def _decide_task(job: tuple[pa.Table, Ints]) -> pa.Table:
     tracks, found = job
     own = np.column_stack([tracks["number"].to_numpy().searchsorted(found[:, :2]), found[:, 2:]])
     alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist()]
-    rows = decide_samples(join_signatures(tracks), alignments, dict(enumerate(parse_tracks(tracks))))
+    replaced = set(np.flatnonzero(tracks["replaced"]).tolist())
+    rows = decide_samples(join_signatures(tracks), alignments, dict(enumerate(parse_tracks(tracks))), replaced)
     return pa.Table.from_pylist(list(rows), SCHEMA)
 
 

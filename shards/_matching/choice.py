@@ -21,9 +21,12 @@ _UNSURE = 2
 
 
 def decide_samples(
-    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track]
+    signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track], replaced: Collection[int]
 ) -> Iterator[dict[str, object]]:
-    """The rows of ``copies.parquet``. ``tracks`` has all that are aligned, and the tracks that adjoin these."""
+    """The rows of ``copies.parquet``. ``tracks`` has all that are aligned, and the tracks that adjoin these.
+
+    A ``replaced`` track is neither better nor worse than another. It has rows only so that a takedown finds it.
+    """
     number_of = {track.track_id: number for number, track in tracks.items()}
     others = _others(signatures, alignments, tracks)
     choice = _Choice(signatures, tracks)
@@ -32,7 +35,8 @@ def decide_samples(
     for group in _groups(others, chain.from_iterable(others.values()), tracks):
         for track in best_first(group):
             number = number_of[track.track_id]
-            for sample, better in choice.decide(number, others[number]).items():
+            rivals = [each for each in others[number] if each.a not in replaced and each.b not in replaced]
+            for sample, better in choice.decide(number, rivals).items():
                 yield {
                     "clip_id": sample,
                     "part": track.part,

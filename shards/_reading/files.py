@@ -4,6 +4,7 @@ import hashlib
 import logging
 import os
 import tempfile
+from collections.abc import Collection
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -125,12 +126,13 @@ class DatasetFiles:
             raise UserError(f"cannot read {self.name(file)}: {error}") from error
         return True
 
-    def left_out(self, *, dropped: bool, others: bool) -> dict[int, str]:
+    def left_out(self, *, dropped: bool, others: bool, replaced: bool = False) -> dict[int, str]:
         """As :func:`group_by_part`, the samples that were ``dropped`` in review, and the ``others`` that training leaves out.
 
+        If the dataset has ``replaced`` samples, they are always among them.
         Raises :class:`UserError` if a file is lost or damaged.
         """
-        if not others and not (dropped and self._may_be_reviewed()):
+        if not (others or replaced or (dropped and self._may_be_reviewed())):
             return {}
         rows = SampleTable(location(self.root), reviewed=dropped).left_out("training" if others else "not_dropped")
         return group_by_part(rows)
@@ -142,14 +144,17 @@ class DatasetFiles:
         system, path = file_system(self.root)
         return self._has(INVENTORY_NAME) and DECISIONS_NAME.encode() in _fetched(system, f"{path}/{INVENTORY_NAME}")
 
-    def load_records(self, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+    def load_records(
+        self, layers: list[str], begun: Collection[str] = ()
+    ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
         """Load the record of the dataset, and those of ``layers`` other than the base.
 
+        If the dataset has only grown since it had one of the checksums ``begun``, a layer may lack the new blocks.
         Raises :class:`UserError` if one is missing, damaged or from another dataset.
         """
         layers = [layer for layer in layers if layer != BASE_LAYER]
         if "://" not in self.root:
-            return _load_records(Path(self.root), layers)
+            return _load_records(Path(self.root), layers, begun)
         with tempfile.TemporaryDirectory() as name:
             folder = Path(name)
             make_folder(folder / LAYERS_FOLDER)
@@ -162,10 +167,10 @@ class DatasetFiles:
                 except Exception as error:  # every fsspec backend has its own exceptions
                     raise UserError(f"cannot read {self.name(str(file.relative_to(folder)))}: {error}") from error
             try:
-                return _load_records(folder, layers)
+                return _load_records(folder, layers, begun)
             except UnfinishedReplacement:
                 DatasetRecord.load(location(self.root))  # finishes it there
-                return self.load_records(layers)
+                return self.load_records(layers, begun)
             except UserError as error:
                 raise UserError(str(error).replace(name, self.root)) from None
 
@@ -185,6 +190,15 @@ def index_of(layer: LayerFile) -> str:
     return layer.file.removesuffix(".tar") + ".parquet"
 
 
-def _load_records(root: Path, layers: list[str]) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
+    """The checksum among ``begun`` that the dataset had before it grew. None if ``begun`` has today's, or no such one."""
+    found = next((checksum for checksum in begun if checksum in base.grown_from), None)
+    return None if found is None or base.checksum in begun else found
+
+
+def _load_records(
+    root: Path, layers: list[str], begun: Collection[str]
+) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
     base = DatasetRecord.load(root)
-    return base, {layer: LayerRecord.load(root, layer, base) for layer in layers}
+    may_lag = find_earlier(base, begun) is not None
+    return base, {layer: LayerRecord.load(root, layer, base, may_lag) for layer in layers}

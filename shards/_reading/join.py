@@ -2,11 +2,11 @@
 
 import hashlib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from faceloom.errors import UserError
-from faceloom.shards._reading.files import DatasetFiles, index_of
+from faceloom.shards._reading.files import DatasetFiles, find_earlier, index_of
 from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
@@ -77,15 +77,18 @@ class Join:
     sizes: tuple[int, ...]
     base: str = ""
     """The checksum of the dataset."""
+    is_revised: bool = False
 
     @classmethod
-    def load(cls, files: DatasetFiles, layers: Sequence[str], expect: Mapping[str, str]) -> "Join":
-        """Read and check the records.
+    def load(
+        cls, files: DatasetFiles, layers: Sequence[str], expect: Mapping[str, str], begun: Collection[str] = ()
+    ) -> "Join":
+        """Read and check the records. A dataset that has grown since it had a checksum of ``begun`` is seen as it was then.
 
         Raises :class:`UserError` if the base or a layer is missing, damaged, incomplete, from another dataset, or does not
         have the expected fingerprint. Raises :class:`DamageError` if an index that is needed is not as it was written.
         """
-        base, others = files.load_records(list(layers))
+        base, others = files.load_records(list(layers), begun)
         if not base.complete:
             raise UserError(
                 f"{files.root} is not complete; run the same `build` or `curate` command again to finish it"
@@ -108,12 +111,17 @@ class Join:
                     "expected: it was made with other weights or another configuration; use those, or "
                     + how_to_replace(layer)
                 )
+        checksum = find_earlier(base, begun) or base.checksum
+        if (blocks := base.grown_from.get(checksum)) is not None:
+            base = base.model_copy(update={"shards": base.shards[:blocks]})
+            for name, now in others.items():
+                then = {"base": checksum, "shards": now.shards[:blocks], "ledger": now.ledger[:blocks]}
+                others[name] = now.model_copy(update=then)
         parts = tuple(_parts(files, layers, base, others))
-        checksum = base.checksum
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
-        return cls(files, tuple(layers), digest, parts, (), checksum)._count()
+        return cls(files, tuple(layers), digest, parts, (), checksum, bool(base.revisions))._count()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """The join without these samples of the base, which are given by part. If there are any, it has another digest."""

@@ -12,13 +12,13 @@ Stored = dict[str, dict[str, str]]
 
 
 def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, str]:
-    """By part: the samples that were dropped, and with ``leave_out`` all that training leaves out.
+    """By part: the samples that were dropped or replaced, and with ``leave_out`` all that training leaves out.
 
     A run that has ``begun`` keeps what it has stored. If that is nothing, it began before the first drop.
     """
     if begun is not None and join.base in begun:
         return {int(part): clips for part, clips in begun[join.base].items()}
-    return join.files.left_out(dropped=begun is None, others=leave_out)
+    return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
 
 
 def stored(base: str, skipped: Mapping[int, str]) -> Stored:

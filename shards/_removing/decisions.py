@@ -47,8 +47,9 @@ def decisions_left(
 ) -> DecisionsLeft | None:
     """What stays if the dataset ``root`` loses these ``rows`` of its ``ledger`` and these ``lanes``. Nothing is written.
 
-    Both tables have ``part``. ``taken_down`` has the keys of this takedown and of earlier ones, and ``names`` are those of
-    its people. None if the dataset was never reviewed. Raises :class:`UserError` if a file cannot be read.
+    Both tables have ``part`` and ``replaced``. ``taken_down`` has the keys of this takedown and of earlier ones, and
+    ``names`` are those of its people. None if the dataset was never reviewed.
+    Raises :class:`UserError` if a file cannot be read.
     """
     if find_file(root, DECISIONS_NAME) is None:
         return None
@@ -64,7 +65,8 @@ def decisions_left(
         lost.note(blanked, heirs)
         stay = pc.and_not(pc.is_in(blanked["source_key"], keys), pc.is_in(blanked["clip_id"], gone))
         left += blanked.filter(stay).to_pylist()
-    staying = _Staying(left, affected)
+    replaced = set(rows["clip_id"].filter(rows["replaced"]).to_pylist())
+    staying = _Staying(left, affected, replaced)
     people = People(as_found(read_people(root)), lost, before, staying.has, names)
     after, removed = [], dict[str | None, None]()
     for each in before:
@@ -93,10 +95,12 @@ def _sources(rows: pa.Table) -> Iterator[_Source]:
 
 
 class _Staying:
-    """What stays of the ``affected`` sources: these ``rows`` of the ledger."""
+    """What stays of the ``affected`` sources: these ``rows`` of the ledger. The ``replaced`` rows go."""
 
-    def __init__(self, rows: Sequence[dict[str, Any]], affected: Collection[_Source]) -> None:
-        self._affected = affected
+    def __init__(
+        self, rows: Sequence[dict[str, Any]], affected: Collection[_Source], replaced: Collection[str]
+    ) -> None:
+        self._affected, self._rows, self._replaced = affected, rows, replaced
         self._stretches = [
             each | {"clip_id": each["sample"], "dataset": row["dataset"], "source_key": row["source_key"]}
             for row in rows
@@ -131,6 +135,12 @@ class _Staying:
     def _left_of(self, place: Place, decision: Decision) -> Iterator[Place]:
         if _source(place) not in self._affected:
             yield place
+        elif place.sample in self._replaced and decision.action == "caption":
+            return  # a new sample may be at its place
+        elif place.sample in self._replaced and place.t0_s is None and decision.of != "stretch":
+            # It held for all new samples of the source.
+            new = (row for row in self._rows if (row["dataset"], row["source_key"]) == _source(place))
+            yield from (place.model_copy(update={"sample": row["clip_id"]}) for row in new if decision.action == "drop")
         elif self.has(place) or (decision.of == "stretch" and place.face is None and len(self._places.at(place))):
             if place.sample is None or place.sample in self._ids:
                 yield place

@@ -225,6 +225,7 @@ class _Removal:
             "licences": self._licences(record),
             # Parts that keep their files, and the layers made of them, are still valid.
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
+            **self._forget(record),
         }
         new = record.model_copy(update=update)
         for layer in layers:
@@ -232,12 +233,25 @@ class _Removal:
             layer.model_copy(update=changed[layer.layer].of(layer) | {"base": now}).save(self._next)
         if self._in_work is not record:
             continues = (*self._in_work.continues, new.checksum)
-            update = {"manifest": self._summary(self._in_work.manifest), "continues": continues}
+            update = {
+                "manifest": self._summary(self._in_work.manifest),
+                "continues": continues,
+                **self._forget(self._in_work),
+            }
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
         self._write_beside(new, reviewed, {*clips, *self._lost.doubtful_parts})
         prepare_without(self._survey, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
+
+    def _forget(self, record: DatasetRecord) -> dict[str, object]:
+        """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
+        gone = set(self._rows["clip_id"].to_pylist())
+        revisions = tuple(
+            each.model_copy(update={"replaced": tuple(clip for clip in each.replaced if clip not in gone)})
+            for each in record.revisions
+        )
+        return {"revisions": revisions, "grown_from": {}}
 
     def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _Changed]:
         """Prepare the parts that lose anything. Returns the changes by layer."""

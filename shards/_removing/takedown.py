@@ -7,13 +7,14 @@ out of it.
 
 import hashlib
 import json
+import os
 import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain
 from logging import getLogger
 from pathlib import Path
@@ -45,8 +46,10 @@ from faceloom.shards._format.receipts import (
     read_receipts,
     write_receipt,
 )
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.replacing import discard_prepared
 from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.sources import Moves
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
@@ -60,6 +63,7 @@ from faceloom.shards._removing.survey import Survey
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.relations import SCHEMA as RELATIONS
 from faceloom.shards.relations import clip_of, find_relations, read_relations, related
+from faceloom.storage._archives.names import split_member
 
 logger = getLogger("faceloom.shards.takedown")
 
@@ -67,10 +71,11 @@ _COLUMNS = {
     name: pa.string()
     for name in (
         *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
-        *("may_show", "track"),
+        *("may_show", "track", "revision"),
     )
 }
-_RECOGNISED = "recognised"
+_RECOGNISED, _REPLACED = "recognised", "replaced"
+_PATHS = ("path", "path_now")
 
 
 @dataclass(frozen=True)
@@ -281,6 +286,7 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
     chosen.add_copies(_relations(roots, records, strict=False))
     for root in roots:
         chosen.add_same_footage(read_copies(root))
+    chosen.add_replaced()
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
@@ -412,6 +418,7 @@ class _Choice:
         self.why[self._taken_before] = "taken down"
         self._with_lanes = np.zeros(len(ledger), bool)
         """The own rows of clips that lose a lane."""
+        self._archives: set[str] = set()
 
     def listed_tracks(self, persons: Sequence[str]) -> pa.Array:
         """The tracks that have one of these names in the user's list."""
@@ -423,7 +430,7 @@ class _Choice:
         """Choose what the request names. Returns the names that nothing has, unless they are of ``known`` people."""
         missing = []
         for kind, names, columns in (
-            ("source", request.sources, ("source_key", "path")),
+            ("source", request.sources, ("source_key", *_PATHS)),
             ("person", request.persons, ("person_id",)),
             ("licence", request.licences, ("licence",)),
         ):
@@ -434,6 +441,7 @@ class _Choice:
                 if kind != "licence":
                     rows |= _equal(_qualified(self._ledger, columns[0]), name)
                 if kind == "source":
+                    rows = rows if rows.any() else self._inside(name)
                     rows |= self._same_bytes(rows)
                 self._add(rows, kind)
                 if kind == "person":
@@ -492,6 +500,11 @@ class _Choice:
         chosen = footage.filter(pa.array((self.why != "") & (self.why != "licence"))).drop_null().unique()
         self._add(pc.is_in(footage, chosen).to_numpy(zero_copy_only=False), "copy")
 
+    def add_replaced(self) -> None:
+        """Choose the replaced rows of sources that lose anything. They may show the same face under other ids."""
+        losing = _sharing(_qualified(self._ledger, "source_key"), self._losing() & (self.why != "licence"))
+        self._add(losing & self._ledger["replaced"].to_numpy(), _REPLACED)
+
     def keys(self, request: Request) -> frozenset[str]:
         """By what the chosen clips are recognised if they come again."""
         sources = _qualified(self._ledger, "source_key")
@@ -501,15 +514,19 @@ class _Choice:
             for name in names:
                 found |= {key_of(kind, qualified) for qualified in (name, *(f"{each}/{name}" for each in datasets))}
         # Of a source that stays in part, only these clips are recognised.
-        gone = (self.why != "") & (self.why != "licence")
+        gone = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
         whole = self._of_whole_sources()
-        paths = self._ledger["path"].filter(pa.array(self._same_bytes(self._losing()))).unique().drop_null()
-        found |= {file_key(path) for path in paths.to_pylist()}
+        losing = self._same_bytes(self._losing())
+        paths = {path for name in _PATHS for path in self._ledger[name].filter(losing).unique().drop_null().to_pylist()}
+        found |= {*map(file_key, paths), *(key_of("archive", path) for path in self._archives)}
+        found |= {key_of("lost", name) for name in sources.filter(losing & ~whole).unique().to_pylist()}
         found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
         # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
         alone = self._single_tracks()
         found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
         closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
+        # Another build of the footage has other ids for these rows.
+        closed |= gone & ~whole & self._ledger["revision"].is_valid().to_numpy()
         found |= {key_of("closed", name) for name in sources.filter(pa.array(closed)).unique().to_pylist()}
         clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
@@ -544,6 +561,26 @@ class _Choice:
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._same_bytes(losing)))
 
+    def _inside(self, name: str) -> npt.NDArray[np.bool_]:
+        """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""
+        name, holders = name.rstrip("!/"), self._holders
+        known = {path for column in holders for path in column.unique().drop_null().to_pylist()}
+        found = known & {name, str(Path(name).absolute()), os.path.realpath(name)}
+        found = found or {path for path in known if path.endswith(f"/{name}")}
+        rows = np.logical_or(*(pc.is_in(column, pa.array(found, pa.string())) for column in holders))
+        if len(found) > 1 and len(meant := holders[-1].filter(rows).unique()) > 1:
+            raise UserError(f"--source {name} may mean {meant[0]} or {meant[1]}; give its whole path")
+        self._archives |= found
+        return np.asarray(rows, bool)
+
+    @cached_property
+    def _holders(self) -> list[pa.Array]:
+        """:func:`_find_holder` of each row, as it was decided and today."""
+        coded = (self._ledger[name].combine_chunks().dictionary_encode() for name in _PATHS)
+        return [
+            pa.array(map(_find_holder, each.dictionary.to_pylist()), pa.string()).take(each.indices) for each in coded
+        ]
+
     def _losing(self) -> npt.NDArray[np.bool_]:
         return np.asarray((self.why != "") | self._with_lanes, bool)
 
@@ -559,8 +596,8 @@ class _Choice:
     def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
         """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""
         sources = _qualified(self._ledger, "source_key")
-        stays = sources.filter(pa.array(self.why == "")).unique()
-        return np.asarray((self.why != "licence") & ~pc.is_in(sources, stays).to_numpy(), bool)
+        stays = _sharing(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
+        return np.asarray((self.why != "") & (self.why != "licence") & ~stays, bool)
 
     def _add(self, rows: npt.NDArray[np.bool_], why: str) -> None:
         self.why[rows & (self.why == "")] = why
@@ -575,6 +612,14 @@ class _Choice:
         """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
         known = pa.concat_tables([RELATIONS.empty_table(), *relations])
         return related(self._ledger, known)[column]
+
+
+def _find_holder(path: str) -> str | None:
+    """The archive or the folder of frames that holds the source at ``path``."""
+    if member := split_member(path):
+        return member[0]
+    folder, _, name = path.rpartition("/")
+    return folder if "{n}" in name else None
 
 
 def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
@@ -592,7 +637,7 @@ def _relations(roots: Sequence[Path], records: Sequence[DatasetRecord], *, stric
 
 
 def _read_ledger(number: int, survey: Survey) -> pa.Table:
-    """What is needed of a ledger, with the dataset's ``number`` as ``root``, and ``part``."""
+    """What is needed of a ledger, with the dataset's ``number`` as ``root``, ``part``, ``path_now`` and ``replaced``."""
     root, remedy = survey.root, f"see what is damaged: faceloom verify {survey.root}"
     listed = read_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
     # The catalogue would hide what somebody has put back.
@@ -606,6 +651,8 @@ def _read_ledger(number: int, survey: Survey) -> pa.Table:
         table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
         tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
+    ledger = ledger.append_column("path_now", Moves(root).follow(ledger)["path"])
+    ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).among(ledger)])
     return ledger.append_column("root", pa.array(np.full(len(ledger), number)))
 
 

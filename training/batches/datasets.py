@@ -237,7 +237,7 @@ class _LayerOrigin:
 def _read_origin(root: Path, recipe: Recipe) -> _LayerOrigin:
     """Read the records of a dataset. Raises :class:`UserError` unless its layer and face tokens match ``recipe``."""
     base = DatasetRecord.load(root)
-    layer = LayerRecord.load(root, recipe.data.layer, base)
+    layer = LayerRecord.load(root, recipe.data.layer, base, may_lag=True)  # the reader knows whether it may
     if not {"layout", "codec_fingerprint"} <= layer.config.keys():
         raise UserError(
             f"layer {layer.layer!r} of {root} does not say how it was made; encode it again as another layer"

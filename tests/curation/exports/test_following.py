@@ -27,11 +27,11 @@ from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.captions import read_captions
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, append_decisions, deciding, write_decisions
-from faceloom.shards._format.left_out import DROPPED
+from faceloom.shards._format.left_out import DROPPED, REPLACED
 from faceloom.shards._format.places import place_of, read_samples
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards._selecting.selection import selection_of
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
 from faceloom.shards.repack import repack
 from tests.curation.exports import test_copies, test_exports, test_references
 from tests.curation.exports.test_references import InProcess, Sample, dataset_of, export
@@ -438,3 +438,18 @@ def test_an_update_waits_for_no_other_run_and_changes_nothing_then(tmp_path, foo
     with pytest.raises(UserError, match="is not an export; make one with: faceloom export-clips"):
         update_export(dataset, tmp_path / "none")
     assert (tree(out), video_of(tmp_path / "none", clips[0])) == (before, None)
+
+
+def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, footage):
+    dataset, out, (old, *others) = three(tmp_path, footage)
+    record, revision = DatasetRecord.load(dataset), _Revision(replaced=(old,), parts=(0,))
+    record.model_copy(update={"revisions": (revision,), "continues": (record.checksum,)}).save(dataset)
+    prepare(dataset, out, "musubi", 9, CAPTION)
+    assert old not in for_trainer(out)
+    decide(dataset, "keep", old)
+    for is_new in (False, True):
+        export(dataset, "musubi", 9)
+        assert set(prompts(out)) == set(others)
+        assert any(old in name for name in tree(out)) != is_new
+        assert read_fragment(out, 0)["message"].to_pylist() == [REPLACED, None]
+        shutil.rmtree(out)

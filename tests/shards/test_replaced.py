@@ -1,0 +1,204 @@
+"""A dataset whose sources were decided again answers like one that never had their earlier rows."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import pytest
+
+import faceloom
+from faceloom._review.state import NEW, State
+from faceloom.curation.audit.apply import apply
+from faceloom.curation.audit.explain import explain
+from faceloom.curation.audit.sql import ask
+from faceloom.curation.ledger import Decision, read_ledger
+from faceloom.curation.rules.outcome import Failed
+from faceloom.curation.status import status_of
+from faceloom.errors import UserError
+from faceloom.shards._format.left_out import REPLACED
+from faceloom.shards._format.people import read_people
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._matching import search
+from faceloom.shards._matching.best_copies import choose_best_copies
+from faceloom.shards._people.run import find_people
+from faceloom.shards._removing.takedown import Request
+from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.repack import repack
+from faceloom.shards.verify import verify
+from tests.shards import test_best_copies as copies
+from tests.shards import test_takedown_people
+from tests.shards.decided import decide, decide_person, dropped
+from tests.shards.embedded import Seen, embedded_dataset, face, video
+from tests.shards.layered import add_latents
+from tests.shards.test_best_copies import ids, trained_on
+from tests.shards.test_takedown import take, texts
+
+crops = test_takedown_people.crops
+
+
+def again(made):
+    """The same video in the first revision."""
+    rows, beside = made
+    new = {row.clip.clip_id: replace(row.clip, revision=1).clip_id for row in rows}
+    if hasattr(beside, "set_column"):
+        beside = beside.set_column(0, "clip_id", [[new[each] for each in beside["clip_id"].to_pylist()]])
+    return [
+        replace(
+            row,
+            clip=replace(row.clip, revision=1),
+            of_clip=new.get(row.of_clip),
+            track=new.get(row.track),
+            stretches=row.stretches and [replace(each, sample=new.get(each.sample)) for each in row.stretches],
+        )
+        for row in rows
+    ], beside
+
+
+def revise(root, before, *old):
+    """Record that the dataset has grown from the record ``before``, and that its first videos are ``old``."""
+    revision = _Revision(replaced=tuple(ids(*old)), parts=tuple(range(len(old))))
+    update = {"revisions": (revision,), "grown_from": {before.checksum: before.manifest.blocks}}
+    DatasetRecord.load(root).model_copy(update=update).save(root)
+
+
+OLD = video("talk.mp4", Seen(face("anna")), Seen(face("ghost"), 6))
+NEW_TALK = again(video("talk.mp4", Seen(face("anna", 1)), Seen(face("cy"), 6.5)))
+MENDED, OTHER = video("bad.mp4", Seen(face("bo"))), video("other.mp4", Seen(face("dee")))
+BAD = [Decision(MENDED[0][0].clip, Failed("face", "VideoError", "cut off"))], MENDED[1][:0]
+NOW = OTHER, NEW_TALK, again(MENDED)
+
+
+@pytest.fixture
+def root(tmp_path):
+    find_people(embedded_dataset(tmp_path / "set", OLD, BAD, OTHER))
+    return tmp_path / "set"
+
+
+def grow(root, now=NOW):
+    before = DatasetRecord.load(root)
+    revise(embedded_dataset(root, OLD, BAD, *now), before, OLD, BAD)
+    find_people(root)
+    return root
+
+
+def person_of(root, sample):
+    return next(row["person"] for row in read_people(root).to_pylist() if row["track"] == sample)
+
+
+def test_readers_and_counts_agree_with_a_new_dataset(root, tmp_path):
+    find_people(fresh := embedded_dataset(tmp_path / "fresh", *NOW))
+    data = faceloom.open(grow(root))
+    assert trained_on(root) == ids(*NOW)
+    assert (len(ShardedDataset(root, ["meta.json"])), data.count("not_dropped"), data.count("stored")) == (4, 4, 6)
+    got, wanted = status_of(root).as_json(), status_of(fresh).as_json()
+    assert all(got[name] == wanted[name] for name in ("clips", "decided", "outcomes", "samples", "time"))
+    for query in ("count(*), count(DISTINCT person) FROM people", "count(*) FROM ledger WHERE left_out IS NULL"):
+        assert ask(root, f"SELECT {query}") == ask(fresh, f"SELECT {query}")
+    assert (
+        len({(each / "README.md").read_text().split("## Sources")[1].split("<!--")[0] for each in (root, fresh)}) == 1
+    )
+    assert explain(root, "talk.mp4").clip["revision"] == 1
+    assert all(explain(root, clip).left_out[clip] == REPLACED for clip in ids(OLD, BAD))
+    assert not verify(root)
+
+
+def test_no_derived_dataset_brings_them_back(root, tmp_path):
+    repack(grow(root), tmp_path / "packed", 10)
+    assert not DatasetRecord.load(tmp_path / "packed").revisions
+    apply(root, tmp_path / "applied", overrides=["motion.max_yaw_deg=89"])
+    assert trained_on(tmp_path / "packed") == trained_on(tmp_path / "applied") == ids(*NOW)
+
+
+@pytest.mark.parametrize("encoded_again", [False, True])
+def test_a_begun_run_keeps_its_order_until_a_takedown(root, encoded_again):
+    def load(batches, state=None):
+        fields = ["meta.json", "latents/video_moments.safetensors"]
+        with faceloom.open(root).loader(fields, 1, state=state) as loader:
+            return [next(loader)["__key__"][0] for _ in range(batches)], json.loads(json.dumps(loader.state()))
+
+    add_latents(root)
+    (whole, _), (begun, state) = load(9), load(2)
+    grow(root)
+    if encoded_again:
+        add_latents(root)
+        assert set(load(4)[0]) == set(ids(*NOW))
+    more, state = load(3, state)
+    assert begun + more + load(4, state)[0] == whole
+    take([root], Request(sources=("other.mp4",)))
+    with pytest.raises(UserError):
+        load(1, state)
+
+
+def test_drops_and_names_hold_but_captions_and_keeps_do_not(root):
+    anna = person_of(root, ids(OLD)[0])
+    decide_person(root, "name", anna, "Anna")
+    decide(root, "caption", "talk.mp4", 0, text="of the old picture")
+    decide(root, "keep", "talk.mp4", 0)
+    decide(root, "drop", "talk.mp4", 6)
+    state, (first, second) = State(grow(root), None), ids(NEW_TALK)
+    assert state.clips.samples["clip_id"].to_pylist() == ids(*NOW)
+    assert (dropped(root), state.status[1], state.verdicts.captions, len(state.people.ids)) == ({second}, NEW, {}, 4)
+    assert not any(faceloom.open(root).samples(["caption"])["caption"].to_pylist())
+    decide(root, "caption", "talk.mp4", sample=first, text="new")
+    row = faceloom.open(root).samples(["caption", "person", "person_name"]).to_pylist()[1]
+    assert list(row.values()) == ["new", anna, "Anna"]
+
+
+def test_a_dropped_person_is_not_whoever_takes_their_place(root):
+    decide_person(root, "drop", person_of(root, ids(OLD)[1]))
+    assert not dropped(grow(root))
+
+
+def test_somebody_elsewhere_in_the_new_picture_is_the_same_person(root):
+    moved = again(video("talk.mp4", Seen(face("anna", 1), lane=2)))
+    assert person_of(root, ids(OLD)[0]) == person_of(grow(root, [OTHER, moved]), ids(moved)[0])
+
+
+def test_a_drop_without_a_time_holds_for_the_whole_source(tmp_path):
+    old = [replace(row, stretches=None) for row in OLD[0]], OLD[1]
+    before = DatasetRecord.load(root := embedded_dataset(tmp_path / "set", old))
+    decide(root, "drop", "talk.mp4")
+    decide(root, "keep", "talk.mp4", sample=ids(old)[1])
+    revise(embedded_dataset(root, old, again(old)), before, old)
+    assert dropped(root) == set(ids(again(old)))
+    decide(root, "keep", "talk.mp4", sample=ids(again(old))[1])
+    assert trained_on(root) == ids(again(old))[1:]
+
+
+@pytest.mark.parametrize("stripe", [1, 100])
+def test_a_replaced_sample_is_no_better_copy_but_goes_with_its_copy(tmp_path, monkeypatch, stripe):
+    monkeypatch.setattr(search, "_STRIPE", stripe)
+    ((root := tmp_path / "set") / "catalogue").mkdir(parents=True)
+    before = DatasetRecord.load(copies.built(root, copies.CAMERA, copies.PROXY))
+    new = again(copies.video("camera.mp4", (20, 32), (21,)))
+    revise(copies.built(root, copies.CAMERA, copies.PROXY, new), before, copies.CAMERA)
+    assert trained_on(root) == ids(copies.PROXY, new)
+    choose_best_copies(root, "build")
+    assert not copies.worse(root)
+    take([root], Request(sources=("a_proxy.mp4",)))
+    assert read_ledger(root)["clip_id"].to_pylist() == ids(new)
+
+
+@pytest.mark.usefixtures("crops")
+def test_takedowns_reach_replaced_samples(root, tmp_path):
+    decide(root, "caption", "talk.mp4", 6, text="of the ghost")
+    ghost, other = person_of(root, ids(OLD)[1]), shutil.copytree(grow(root), tmp_path / "other")
+    take([root], Request(persons=(ghost,)))
+    take([other], Request(tracks=(ids(NEW_TALK)[0],)))
+    assert (len(trained_on(root)), len(trained_on(other))) == (4, 3)
+    for each in (root, other):
+        assert [name for name in (*ids(OLD), ghost, "of the ghost") if name in texts(each)] == []
+        assert [revision.replaced for revision in DatasetRecord.load(each).revisions] == [tuple(ids(BAD))]
+        assert kept_out(each).may_show({"dataset": "set", "source_key": "talk.mp4", "path": "/moved.mp4"})
+        assert not verify(each)
+
+
+def test_a_takedown_names_an_archive_a_member_or_a_folder_of_frames(tmp_path):
+    names = "x/a.zip!/1.mp4", "x/a.zip!/2.mp4", "y/a.zip!/1.mp4", "y/a.zip!/2.mp4", "frames/{n}.png@25fps"
+    root = embedded_dataset(tmp_path / "set", *(video(name, Seen(face(name))) for name in names))
+    with pytest.raises(UserError, match="give its whole path"):
+        take([root], Request(sources=("a.zip",)))
+    take([root], Request(sources=("x/a.zip", "/y/a.zip!/1.mp4", "/frames/")))
+    assert read_ledger(root)["source_key"].to_pylist() == [names[3]]
+    assert [kept_out(root).has({"path": f"/{each}/a.zip!/3.mp4"}) for each in "xy"] == [True, False]
