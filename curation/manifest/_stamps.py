@@ -9,7 +9,6 @@ from numpy.typing import NDArray
 
 from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Stamp, current_survey
-from faceloom.storage._archives.names import split_member
 
 __all__ = ["MISSING", "STAMP", "UNKNOWN", "read_stamps"]
 
@@ -27,7 +26,7 @@ def read_stamps(paths: Iterable[str]) -> NDArray[Any]:
 def _stamp_each(paths: Iterator[str]) -> Iterator[Stamp]:
     survey = current_survey()
     while group := list(islice(paths, _AT_ONCE)):
-        survey.open_archives(dict.fromkeys(inside[0] for inside in map(split_member, group) if inside))
+        survey.open_archives_of(group)
         stamps = {}
         for path in dict.fromkeys(group):
             if is_composite(path):

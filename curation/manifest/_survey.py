@@ -65,7 +65,7 @@ class Survey:
         """Whether ``listing.all_shapes`` might have found more."""
         self.contents: dict[object, Contents] = {}
         self.playlists: dict[str, Stamp] = {}
-        self.problems: dict[str, list[tuple[str, str]]] = {}
+        self.problems: dict[str, dict[str, str]] = {}
         """For each opened archive, the members that cannot be read, with the reasons. The name "" is the archive."""
         self._folders: dict[str, Folder | None] = {}
         self._walked: set[str] = set()
@@ -88,10 +88,14 @@ class Survey:
         new = {archive: self._version_parts(archive) for archive in archives if archive not in self.problems}
         for archive, answer in self.answers.ask(_list_members, new, "archive") if new else ():
             if isinstance(answer, OSError):
-                self.problems[archive] = [("", f"cannot be read ({answer.strerror or answer})")]
+                self.problems[archive] = {"": f"cannot be read ({answer.strerror or answer})"}
             else:
                 files, self.problems[archive] = answer
                 self._add_tree(f"{archive}!", files)
+
+    def open_archives_of(self, paths: Iterable[str]) -> None:
+        """Open the archives of the members among ``paths`` side by side, and not each when it is first needed."""
+        self.open_archives(dict.fromkeys(inside[0] for inside in map(split_member, paths) if inside))
 
     def list_folder(self, path: str) -> Folder | None:
         """None if the folder cannot be listed. One that does not exist is empty."""
@@ -114,7 +118,7 @@ class Survey:
         at = bisect_left(folder.names, name)
         if folder.names[at : at + 1] == [name]:
             return folder.stamps[2 * at], folder.stamps[2 * at + 1]
-        if (inside := split_member(path)) and any(each in ("", inside[1]) for each, _ in self.problems[inside[0]]):
+        if (inside := split_member(path)) and any(each in self.problems[inside[0]] for each in ("", inside[1])):
             return MISSING if self.stamp(inside[0])[0] == MISSING else UNKNOWN, 0
         return UNKNOWN if _NOT_AS_LISTED.search(path) else MISSING, 0
 
@@ -241,12 +245,12 @@ def _list_folder(path: str) -> Folder | None:
     return folder
 
 
-def _list_members(archive: str) -> tuple[list[tuple[str, Stamp]], list[tuple[str, str]]]:
+def _list_members(archive: str) -> tuple[list[tuple[str, Stamp]], dict[str, str]]:
     index, files = read_index(archive), []
-    problems = [("", index.problem)] if index.problem else []
+    problems = {"": index.problem} if index.problem else {}
     for name, size, version, problem in index.list_members():
         if problem:
-            problems.append((name, problem))
+            problems[name] = problem
         else:
             files.append((name, (size, hash_version(size, version))))
     return files, problems

@@ -49,7 +49,7 @@ def drop_unpacked(survey: Survey, contents: Contents) -> None:
     by_name: dict[str, tuple[str, str] | None] = {}
     left: Counter[str] = Counter()
     for folder, place in contents.places.items():
-        inside, dropped = split_member(folder), set()
+        inside, dropped = split_member(folder), set[str]()
         for name, key in place.list_videos():
             first = by_key.setdefault(compose(key), (folder, name))
             short = key.rpartition("/")[2]

@@ -42,7 +42,7 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
         return [asdict(each) for each in _read_playlists(survey, top, keys[top])]
 
     used: defaultdict[str, set[str]] = defaultdict(set)
-    notes = []
+    notes: list[str] = []
     for top, answers in survey.answers.ask(read, {top: version(top) for top in below}, "playlist"):
         if isinstance(answers, ArchiveError):
             contents.leave_out(f"{top}/{keys[top][0]}", str(answers))
@@ -70,7 +70,7 @@ def add_playlists(survey: Survey, contents: Contents) -> None:
 
 def add_frames(contents: Contents, fps: float | None) -> None:
     """Make each run of numbered pictures a source. Without a rate, say how to give one."""
-    unread, notes = [], []
+    unread, notes = list[str](), list[str]()
     for place in contents.places.values():
         keys = [] if place.is_hidden else [place.prefix + name for name in place.names if is_picture(name)]
         if fps is None:

@@ -4,7 +4,6 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
-from functools import partial
 
 from faceloom.curation.manifest._finding.contents import Contents
 from faceloom.curation.manifest._survey import Survey
@@ -38,12 +37,12 @@ def find_unsuffixed(survey: Survey, contents: Contents) -> dict[str, list[str]]:
         for name in sorted(names):
             if not _is_first_part(survey, folder, name, names):
                 alike[len(name), _HASH.fullmatch(name) is not None].append((folder, name))
-    found, choose = defaultdict(list), partial(_choose_videos, survey)
+    found = defaultdict(list)
     for files in alike.values():
         sample = files[:: len(files) // _SAMPLED] if len(files) > _MOST_READ else files
-        videos = choose(sample)
+        videos = _choose_videos(survey, sample)
         if videos and sample is not files:
-            videos = files if videos == sample else choose(files)
+            videos = files if videos == sample else _choose_videos(survey, files)
         for folder, name in videos:
             found[folder].append(name)
     return found

@@ -77,7 +77,7 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
 
 def _add_archive(survey: Survey, contents: Contents, archive: str, prefix: str, skip: Skip) -> None:
     _add_listed(survey, contents, find_top(survey, archive), prefix, skip)
-    for name, problem in survey.problems[archive]:
+    for name, problem in survey.problems[archive].items():
         if not any(is_system_folder(part) or is_companion(part) for part in name.split("/")):
             contents.leave_out(f"{archive}!/{name}" if name else archive, problem)
 

@@ -155,7 +155,8 @@ class Elsewhere:
 
     @cached_property
     def _by_name(self) -> dict[str, list[_File]]:
-        found, root = defaultdict(list), self._contents.root
+        root = self._contents.root
+        found: defaultdict[str, list[_File]] = defaultdict(list)
         for folder, place in self._contents.places.items():
             keyed, unpacked = compose(f"/{place.prefix}"[:-1]), compose(unpack_path(folder).removeprefix(root))
             inside = split_member(folder)

@@ -52,6 +52,8 @@ class Neighbours:
         self._detailed: dict[Source, str] = {}
         details = add_details(manifest, self._folders, self._unused, self._details) if reads_details else {}
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
+        if is_manifest:
+            self._folders.survey.open_archives_of(video for _, video, _ in self._videos())
         self._captions: dict[Source, str | None] = {}
         self._licensed: dict[Source, str] = {}
         self._notes: list[str] = []
