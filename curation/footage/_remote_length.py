@@ -1,5 +1,6 @@
 """How long a video in remote storage or in an archive is, from a few ranges of its bytes."""
 
+import io
 from typing import Any
 
 from faceloom.curation.footage._composite.names import is_composite
@@ -35,15 +36,30 @@ def remote_length_s(
         return None
 
 
-def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: Shelf | None) -> float | None:
-    with where.open("rb", _RANGE_BYTES // 2) as file:
-        if is_too_large(file.raw.index, file.raw.entry, storage.source_mib << 20):
-            return None
+class _EndingAtFault(io.BufferedReader):
+    """FFmpeg reads on after an error, and PyAV would print a traceback for each further one."""
+
+    has_failed = False
+
+    def read(self, size: int | None = -1) -> bytes:
         try:
-            return length_s(file, trusted_below_s)
-        finally:
-            if shelf is not None:
-                shelf.offer(file.raw)
+            return b"" if self.has_failed else super().read(size)
+        except OSError:
+            self.has_failed = True
+            return b""
+
+
+def _of_member(where: Any, storage: StorageConfig, trusted_below_s: float, shelf: Shelf | None) -> float | None:
+    member = where.open("rb").detach()
+    with _EndingAtFault(member, _RANGE_BYTES // 2) as file:
+        if is_too_large(member.index, member.entry, storage.source_mib << 20):
+            return None
+        seconds = length_s(file, trusted_below_s)
+        if file.has_failed:
+            return None
+        if shelf is not None:
+            shelf.offer(member)
+        return seconds
 
 
 def _by_ranges(where: Any, storage: StorageConfig, trusted_below_s: float) -> float | NoRanges | None:

@@ -21,6 +21,7 @@ import pytest
 
 from bench.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
 from faceloom.curation._lengths import LengthReader
+from faceloom.curation.footage._remote_length import remote_length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.storage._archives import index, parts
 from faceloom.storage._archives.entries import ArchiveError
@@ -280,6 +281,12 @@ def test_listing_lengths_and_copies_fetch_little_more_than_of_loose_files(frames
                 download(root / key, Path("copy"))
                 assert Path("copy").read_bytes() == data
     assert max(fetched.values()) < 1.25 * fetched["loose"]
+
+
+def test_a_damaged_member_has_no_length_and_prints_nothing(capfd: pytest.CaptureFixture[str]) -> None:
+    Path("x.zip").write_bytes(edit_record(16, b"bad", PACKERS["deflated.zip"]({"a.mp4": make_video(15)})))
+    assert remote_length_s(("x.zip!/a.mp4", None), StorageConfig(), 0) is None
+    assert not capfd.readouterr().err
 
 
 def test_damaged_archives_and_playlists_are_read_or_refused() -> None:

@@ -1,4 +1,4 @@
-"""What is asked of a composite source: its files, its length, and one local file with all of it."""
+"""What is asked of a composite source: its length, and one local file with all of it."""
 
 import tempfile
 from itertools import dropwhile
@@ -15,18 +15,6 @@ from faceloom.curation.footage._composite.segments import read_extent
 from faceloom.curation.footage.video import UnreadableVideoError
 from faceloom.errors import UserError
 from faceloom.storage.location import location
-
-
-def list_files(path: str) -> list[Path]:
-    """The files that the source is made of; none if it is gone or refused. Raises the errors of the storage."""
-    try:
-        if frames := split_rate(path):
-            pattern = location(frames[0])
-            return [pattern.parent / name for name in list_frames(pattern).values()]
-        playlist = Playlist(location(path))
-        return [playlist.folder / name for name in playlist.choose_stream().names if playlist.has(name)]
-    except (FileNotFoundError, Unusable):
-        return []
 
 
 def measure_length_s(path: str) -> float | None:
