@@ -22,7 +22,7 @@ from faceloom.curation._cut.finish import CannotLoad, FlowTools, LateFlowTools, 
 from faceloom.curation._measure_pool import ask, patience_s
 from faceloom.curation._pipeline.allowance import extra_s, refuse_long
 from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._pipeline.fetch import FetchError, LocalSource, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, LocalSource, SourceChangedError, _Sources
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import Reuse
 from faceloom.curation._select.candidates import Candidate
@@ -30,7 +30,7 @@ from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
 from faceloom.curation.footage._audio_file import UnpairedError, has_only_audio
-from faceloom.curation.footage.video import NoVideoStreamError, Probe, VideoError
+from faceloom.curation.footage.video import NoVideoStreamError, Probe
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
@@ -174,7 +174,7 @@ class FaceWork:
         """The failure that replaces any other outcome if the files are no longer what their checksum says."""
         try:
             self._sources.refuse_changed()
-        except VideoError as error:
+        except SourceChangedError as error:
             return _failure(clip, clock, error)
         return None
 

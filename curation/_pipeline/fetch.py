@@ -111,10 +111,12 @@ class LocalSource:
             return
         then, checksum = self._seen
         now = _version(then.path)
-        if now is None or now.written_ns != then.written_ns or _look_at(then.path)[1] != checksum:
-            raise SourceChangedError(
-                f"{self.clip.path} has changed while it was read; run the build again once the file is complete"
-            )
+        with suppress(FileNotFoundError, PermissionError):
+            if now is not None and now.written_ns == then.written_ns and _sum_up(now) == checksum:
+                return
+        raise SourceChangedError(
+            f"{self.clip.path} has changed while it was read; run the build again once the file is complete"
+        )
 
     def told(self, text: str) -> str:
         """``text`` with the name of the file instead of that of its copy, and without secrets."""

@@ -63,9 +63,9 @@ class Earlier:
         columns = ["clip_id", "of_clip", *(_IDENTITY if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
             by_part.append(_ids(rows["clip_id"].to_pylist()))
-            for row in (
-                rows.filter(pc.is_valid(rows["revision"])).to_pylist() if "revision" in rows.column_names else ()
-            ):
+            if "revision" not in rows.column_names:
+                continue
+            for row in rows.filter(pc.is_valid(rows["revision"])).to_pylist():
                 revised[_make_id(**{name: row[name] for name in _IDENTITY if name != "revision"})] = row["clip_id"]
         ids = np.concatenate([np.empty(0, np.uint64), *by_part])
         order = np.argsort(ids)

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation._pipeline.fetch import FetchError, _Sources
+from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
@@ -27,7 +27,6 @@ from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._repeats import share_foreseen, share_in, too_few_frames
 from faceloom.curation.exports._timeline import (
-    SourceChangedError,
     UnfitError,
     as_curated,
     on_timeline,
@@ -185,7 +184,7 @@ class ClipCutter:
         except UnfitError as error:
             return Cut(kept, unfit=str(error))
         except Exception as error:
-            of_item = isinstance(error, VideoError | DamageError | SourceChangedError | FetchError)
+            of_item = isinstance(error, VideoError | DamageError | FetchError)
             message = self._sources.told(message_of(error))
             return Cut(kept, Failure.of(error, clock.current, message, of_item=of_item))
 
@@ -226,11 +225,11 @@ class ClipCutter:
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
 
     def _refuse_changed(self, names: list[str]) -> None:
-        """If a source has changed meanwhile, delete the files with these ``names``, and raise :class:`VideoError`."""
+        """If a source has changed meanwhile, delete the files ``names``, and raise :class:`SourceChangedError`."""
         try:
             self._sources.refuse_changed()
             self._drivers.refuse_changed()
-        except VideoError:
+        except SourceChangedError:
             self._sources.close()  # or the next clip would be blamed, too
             self._drivers.close()
             for name in names:

@@ -28,6 +28,7 @@ from faceloom.shards._format import analysis, receipts
 from faceloom.shards._format.decisions import Place
 from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import OF_LEDGER, Places, fragments, samples_in
+from faceloom.shards._format.sources import SOURCES_NAME
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.index import LayerIndex, read_field, read_index
 from faceloom.shards.schema import FRAMES
@@ -134,7 +135,7 @@ class Lookup:
     def source(self) -> Probe:
         """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged."""
         root, opener = self.job.dataset, _opener(self.job.folder.parent)
-        (source,) = _finder(root, version_of(root / "sources.parquet")).find([self.row], [self.job.item.part])
+        (source,) = _finder(root, version_of(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
         self._note(Path(find_on_disk(source.clip.path)))
         if why := unreadable(source.clip.path, f"its source {source.clip.path}"):
             raise UserError(why)

@@ -10,13 +10,8 @@ import numpy as np
 
 from faceloom._review.media_lookup import Lookup
 from faceloom.curation._audio.finding import VOICE_KEY, VoiceConfig, find_voice, speech_finder
-from faceloom.curation.exports._timeline import (
-    SourceChangedError,
-    UnfitError,
-    on_timeline,
-    shown_frames,
-    sound_start_s,
-)
+from faceloom.curation._pipeline.fetch import SourceChangedError
+from faceloom.curation.exports._timeline import UnfitError, on_timeline, shown_frames, sound_start_s
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
 from faceloom.curation.footage._hearing import Hearing, heard, plain_hearings
@@ -27,7 +22,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 
 # Pictures without sound are better than none. ValueError: a layout that PyAV does not know.
-_UNHEARD = (av.FFmpegError, ValueError, VideoError, UserError, DamageError, SourceChangedError, UnfitError)
+_UNHEARD = (av.FFmpegError, ValueError, VideoError, UserError, DamageError, UnfitError)
 
 
 def of_file(path: Path, start_s: float, duration_s: float) -> np.ndarray | None:

@@ -1,10 +1,14 @@
 """Which samples of another cut get the captions that ``faceloom captions`` has stored."""
 
+import pyarrow as pa
 import pytest
 
 import faceloom
 from faceloom.building._prompts.inheriting import inherit_captions
+from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.captions import Caption, write_captions
+from faceloom.shards.dataset import ledger_path
+from tests.building.test_decisions import build
 from tests.shards.casts import Role, cast, scene
 
 
@@ -33,3 +37,13 @@ def test_a_caption_follows_its_face_and_its_time(tmp_path, texts, source, own, e
     assert "".join(faceloom.open(new).samples()["caption"].to_pylist()) == expected
     assert f"fits {lacking} samples" in said if lacking else "note" not in said
     assert "took over" not in "".join(inherit_captions(new, old))
+
+
+@pytest.mark.parametrize(("checksum", "is_taken"), [("a", True), ("a+audio", True), ("other", False)])
+def test_another_video_under_the_same_name_gets_no_caption(tmp_path, checksum, is_taken):
+    old, new = build(tmp_path / "old", "a"), build(tmp_path / "new", "a")
+    clip = faceloom.open(old).samples()["clip_id"][0].as_py()
+    write_captions(old, 0, {clip: Caption("talks", "table")})
+    parts = pa.table({"clip_id": [clip], "source": [checksum]})
+    write_analysis(new, 0, [{"parts": parts}], ledger_path(new, 0).read_bytes())
+    assert ("took over" in "".join(inherit_captions(new, old))) == is_taken

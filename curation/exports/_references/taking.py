@@ -18,15 +18,7 @@ from faceloom.curation._pipeline.judged import Opener
 from faceloom.curation.exports._references.origins import Candidate, Candidates, Origin, drawn
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._sizes import Size
-from faceloom.curation.exports._timeline import (
-    SourceChangedError,
-    UnfitError,
-    as_curated,
-    on_timeline,
-    shown_frames,
-    window_of,
-    with_audio,
-)
+from faceloom.curation.exports._timeline import UnfitError, as_curated, on_timeline, shown_frames, window_of, with_audio
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak, unclipped
 from faceloom.curation.footage.video import FrameReader, NotAFileError, Probe, VideoError
@@ -43,7 +35,7 @@ _BLINKS, _JAW_OPEN = [9, 10], 25  # among the blendshapes
 _BESIDE_FACE = 0.2  # of its width and height, on each side, if a crop gets another shape
 _FADE_S = 0.01  # a voice that is cut in a word would begin with a click
 _UNREADABLE = FetchError, NotAFileError, TooLargeError
-_OF_CANDIDATE = VideoError, FetchError, OSError, UnfitError, SourceChangedError, DamageError, av.FFmpegError
+_OF_CANDIDATE = VideoError, FetchError, OSError, UnfitError, DamageError, av.FFmpegError
 
 Taken = TypeVar("Taken")
 Fields = Callable[[str], Any]

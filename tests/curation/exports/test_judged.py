@@ -22,6 +22,7 @@ from faceloom.curation.exports import cutting
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.shards._format import sources
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
@@ -95,11 +96,12 @@ def test_another_file_is_refused_until_the_judged_one_is_back(tmp_path, save):
     assert show(dataset) == ["", "", ""]
 
 
-def test_exported_clips_stay_while_the_clip_of_a_missing_source_is_tried_again(tmp_path):
+def test_exported_clips_stay_while_a_missing_source_is_found_in_its_new_place(tmp_path):
     dataset, out = judge(tmp_path, str(tmp_path / "source.mp4"), as_file(tmp_path, FRAMES)), tmp_path / "out"
     away = (tmp_path / "talk.mp4").rename(tmp_path / "away")
     assert [row["outcome"] for row in export(dataset, out, frames=5)[0]] == ["exported", "failed"]
-    away.rename(tmp_path / "talk.mp4")
+    moved = {"source": int(sources.hash_sources(read_ledger(dataset))[1]), "path": str(away)}
+    pq.write_table(pa.Table.from_pylist([moved], sources.SCHEMA), dataset / sources.SOURCES_NAME)
     (tmp_path / "source.mp4").unlink()
     assert [row["outcome"] for row in export(dataset, out, frames=5)[0]] == ["exported", "exported"]
     assert len(list(out.rglob("*.mp4"))) == 2
