@@ -4,6 +4,8 @@ import json
 import shutil
 from dataclasses import replace
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import faceloom
@@ -18,6 +20,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.left_out import REPLACED
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.sources import SCHEMA, SOURCES_NAME, hash_sources
 from faceloom.shards._matching import search
 from faceloom.shards._matching.best_copies import choose_best_copies
 from faceloom.shards._people.run import find_people
@@ -202,3 +205,14 @@ def test_a_takedown_names_an_archive_a_member_or_a_folder_of_frames(tmp_path):
     take([root], Request(sources=("x/a.zip", "/y/a.zip!/1.mp4", "/frames/")))
     assert read_ledger(root)["source_key"].to_pylist() == [names[3]]
     assert [kept_out(root).has({"path": f"/{each}/a.zip!/3.mp4"}) for each in "xy"] == [True, False]
+
+
+def test_repack_and_takedown_know_where_a_file_lies_today(root, tmp_path):
+    moved = {"source": int(hash_sources(read_ledger(root))[-1]), "path": "/new/other.mp4"}
+    pq.write_table(pa.Table.from_pylist([moved], SCHEMA), root / SOURCES_NAME)
+    repack(root, tmp_path / "packed", 10)
+    assert read_ledger(tmp_path / "packed")["path"].to_pylist() == ["/talk.mp4", "/talk.mp4", moved["path"]]
+    take([root], Request(sources=(moved["path"],)))
+    assert trained_on(root) == ids(OLD)
+    assert kept_out(root).has_file(moved["path"], ())
+    assert "other.mp4" not in texts(root)
