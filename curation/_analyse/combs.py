@@ -43,7 +43,7 @@ def decide_decombed(
     earlier = [part.statistics.get(_SHARE) for _, part in store.earlier(PARTS)]
     if decomb:
         lookouts = [_Lookout(part) for part in parts]
-        is_known_clean = set(earlier) == {0}
+        is_known_clean = 0 in earlier and not any(earlier)  # damaged parts have no share
         if is_known_clean or (watched and not earlier):
             with suppress(_Combed):
                 return decide([lookout.watched_part() for lookout in lookouts])

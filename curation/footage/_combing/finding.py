@@ -2,6 +2,9 @@
 
 Stripes and combs both make the two fields of a frame differ. But only in a comb is that difference a part of the motion: the
 later field is brighter where the picture gets brighter, and darker where it gets darker.
+
+FFmpeg's idet and fieldmatch judge frame by frame. Here a whole stretch is judged at once, so that a face which barely moves,
+or whose combs compression has blurred, keeps its cadence.
 """
 
 from collections.abc import Iterable
@@ -14,12 +17,13 @@ import numpy as np
 
 _COLUMNS, _ROWS = 128, 9
 """A cell is one pixel wide. Its height is odd, so that what fine detail adds to either field cancels out."""
-_TAPS = (
-    np.array([[comb(_ROWS - 1, row) * (row % 2 == odd) for row in range(_ROWS)] for odd in (0, 1)], np.float32) / 128
-)
+_BELL = np.array([comb(_ROWS - 2, row) for row in range(_ROWS - 1)]) / 2 ** (_ROWS - 1)
+_MEAN = np.convolve(_BELL, [1, 1])
+_TAPS = np.array([_MEAN, _MEAN * (-1) ** np.arange(_ROWS), np.convolve(_BELL, [1, -1])], np.float32)
+"""For a cell's mean, for half the difference of its fields, and for half its slope."""
 _MOVING = 4.0  # levels of 255
 _ENOUGH_CELLS = 12
-_STRIPED = 3
+_STRIPED = 3  # times the motion
 _ODDS = 1.5
 """How much more a cell counts that contradicts a lead."""
 
@@ -40,9 +44,10 @@ _REPEATS_FIRST, _REPEATS_SECOND = 4, 6  # the kinds that have a field of the fra
 
 
 class Step(NamedTuple):
-    """How a frame follows the one before. All but the ``weight`` (0 to 1: how much moves) are shares of the motion.
+    """How a frame follows the one before. ``weight`` says how much moves, from 0 to 1.
 
-    ``lead`` is how far the bottom field is ahead of the top field, and ``lead_before`` the same in the frame before.
+    ``lead`` is how far the bottom field is ahead of the top field, as a share of the motion. ``lead_before`` is the same
+    in the frame before.
     """
 
     weight: float = 0.0
@@ -51,7 +56,7 @@ class Step(NamedTuple):
 
 
 def split_fields(frame: av.VideoFrame) -> np.ndarray:
-    """The luma of the top and the bottom field at the same few places, float32 ``[2, h, w]`` in levels of 255."""
+    """For a grid of cells: the top field, the bottom field, and the zigzag between them; ``[3, h, w]`` in levels of 255."""
     layout = frame.format
     if (
         not (layout.is_planar and layout.name.startswith("yuv"))
@@ -63,26 +68,28 @@ def split_fields(frame: av.VideoFrame) -> np.ndarray:
     luma = np.frombuffer(frame.planes[0], np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
     luma = luma[: bands * _ROWS, : frame.width : max(1, frame.width // _COLUMNS)]
     # These sums are exact, so every machine gets the same.
-    fields: np.ndarray = _TAPS / 2 ** (bits - 8) @ luma.astype(np.float32).reshape(bands, _ROWS, luma.shape[1])
-    fields[1::2] = fields[1::2, ::-1]
-    return fields.swapaxes(0, 1).copy()
+    sums = _TAPS / 2 ** (bits - 8) @ luma.astype(np.float32).reshape(bands, _ROWS, luma.shape[1])
+    mean, half, slope = sums.swapaxes(0, 1)
+    half[1::2] *= -1
+    # Where lines come in equal pairs, as in graphics and enlarged pictures, the fields differ by just the slope.
+    most = 2 * np.abs(np.abs(half) - np.abs(slope))
+    return np.array([mean + half, mean - half, -2 * half.clip(-most, most)])
 
 
 def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     """The step between two results of :func:`split_fields`."""
     if before.shape != now.shape:
         return Step()
-    change = now - before
+    change = now[:2] - before[:2]
     both, motion = change[0] + change[1], np.abs(change).max(axis=0)
     # Fields that differ by more than the motion explains show stripes.
-    stripes = np.maximum(np.abs(now[0] - now[1]), np.abs(before[0] - before[1]))
+    stripes = np.maximum(np.abs(now[2]), np.abs(before[2]))
     cells = np.flatnonzero((np.abs(both) > 2 * _MOVING) & (stripes < _STRIPED * motion))
     sign, motion = np.sign(both.take(cells)), motion.take(cells)
     # Only what brightening and darkening cells agree on counts, in even and in odd rows. Fine patterns make them disagree.
     groups = 2 * (cells // now.shape[2] % 2) + (sign > 0)
     if not (fewest := np.bincount(groups, minlength=4).min()):
         return Step()
-    top, bottom, old_top, old_bottom = (sign * field.take(cells) for field in (*now, *before))
     total = np.bincount(groups, motion)
 
     def vote(lead: np.ndarray) -> np.ndarray:
@@ -90,7 +97,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
         sums = np.array([np.bincount(groups, np.maximum(each, 0)) for each in (lead, -lead)])
         return np.asarray((sums - _ODDS * sums[::-1]) / total)
 
-    votes = np.array([vote(bottom - top), vote(old_bottom - old_top)])
+    votes = np.array([vote(sign * each[2].take(cells)) for each in (now, before)])
     # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
     leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
     return Step(min(1.0, fewest / _ENOUGH_CELLS), *leads)
@@ -117,7 +124,9 @@ def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> st
     before = np.empty(0)
     for index, frame in frames:
         now = split_fields(frame)
-        gaps = _measure_gap(before, now), _measure_gap(before[::-1], now[::-1])
+        gaps = _measure_gap(before[:2], now[:2]), _measure_gap(before[1::-1], now[1::-1])
+        if frame.height % 2:
+            gaps = 1, 1  # FFmpeg cannot weave fields of two heights
         steps[index - span.start] = *measure_step(before, now), *gaps
         flagged[index - span.start], before = frame.interlaced_frame, now
     return _choose_letters(steps, flagged)
