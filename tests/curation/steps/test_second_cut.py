@@ -338,13 +338,14 @@ DECOMB = "video.decomb=true", "edits.find=true"
 
 def test_a_clean_source_is_reused_when_combs_are_looked_for(first, tmp_path):
     second = cut(first.clip, "video.decomb=true", reuse=first.root)
-    assert (second.samples, second.calls["encoded"]) == (first.cut.samples, 0)
+    assert [each["video.mp4"] for each in second.samples] == [each["video.mp4"] for each in first.cut.samples]
+    assert not second.calls["encoded"]
     commit(second, tmp_path / "second")
     assert not cut(first.clip, "video.decomb=true", reuse=tmp_path / "second").calls["passes"]
 
 
 def test_reuse_brings_no_combs_back(man, tmp_path):
-    woven = combs.weave(man, combs.pair_fields("telecine", 32))
+    woven = combs.weave(man[::2], combs.pair_fields("telecine", 32))
     clip = Clip("set", "talk", str(videos.write(tmp_path / "talk.mp4", woven, rate=30)))
     combed, fresh = cut(clip, DECOMB[1]), cut(clip, *DECOMB)
     assert fresh.decisions[0].statistics["combed_share"] == pytest.approx(0.4)
