@@ -51,7 +51,8 @@ DEMO = (
     DemoClip("rabbit.mp4", "demo/bigbuckbunny.mp4", "rejected", "no_face"),
     # Among the bicycles, someone's face shows for a moment.
     DemoClip("bicycles.mp4", "demo/bikes.mp4", "rejected", "no_face"),
-    DemoClip("cut_short.mp4", "demo/woman.mp4", "failed", "TruncatedVideoError", share=0.6),
+    # Its table was at the end, so nothing of it can be read.
+    DemoClip("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", share=0.6),
 )
 
 

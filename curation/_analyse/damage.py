@@ -4,6 +4,7 @@ Clean footage is not decoded for this: the analysis borrows the frames of the in
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
@@ -49,13 +50,11 @@ def decide_salvaged(
         frames = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
         inspection = Inspection(probed, int(frames[0]), int(frames[-1]))
         if len(whole) == 1 and not damaged and not store.earlier(PARTS):
-            try:
+            with suppress(VideoError):  # the borrowed frames end at the damage
                 result = decide([replace(whole[0], probed=replace(whole[0].probed, _lend=inspection.lend_frames))], [])
-            except VideoError:
-                if _is_clean(inspection, clock):
-                    raise
-            else:
-                if _is_clean(inspection, clock):
+                with clock.step("probe"):
+                    inspection.finish()
+                if not inspection.has_found:
                     store.note(DAMAGE, inputs, [])
                     return result
             store.forget()
@@ -66,14 +65,6 @@ def decide_salvaged(
     if clip.duplicate_of is None:
         store.note(DAMAGE, inputs, _clamp(spans, clip, probed))
     return result
-
-
-def _is_clean(inspection: Inspection, clock: StepClock) -> bool:
-    step = clock.current  # where an error has happened
-    with clock.step("probe"):
-        inspection.finish()
-    clock.current = step
-    return not inspection.has_found
 
 
 def _clamp(spans: Sequence[Span], clip: Clip, probed: Probe) -> list[Span]:

@@ -20,7 +20,7 @@ from faceloom.curation.footage.containers import (
     _pictures,
     packets_of,
 )
-from faceloom.curation.footage.seeking import _LEADS_S, SAME_INSTANT_S, settling_s
+from faceloom.curation.footage.seeking import _LEADS_S, settling_s
 from faceloom.curation.footage.video import Probe
 
 # Whole files cause errors too, about metadata and the quirks of cameras. So only these lines count.
@@ -45,10 +45,11 @@ class Inspection:
         assert probed._packets is not None
         self._probed, self._packets = probed, probed._packets
         frames, keys, margin = self._packets.frames, np.flatnonzero(self._packets.keys), self._packets.margin
-        earlier = keys[frames[keys] <= max(0, first - margin)] if probed.timed else keys[:1]
+        first, self._last = self._packets.find_frames(probed.pts_s.take([first - margin, last + margin], mode="clip"))
+        earlier = keys[(frames[keys] <= first) & (keys <= np.argmax(frames == first))] if probed.timed else keys[:1]
         self._start = int(earlier[-1]) if len(earlier) else 0
         # One more, because a broken packet also costs the one before.
-        self._stop = min(len(frames), int(np.flatnonzero(frames <= last + margin).max(initial=0)) + 2)
+        self._stop = min(len(frames), int(np.flatnonzero(frames <= self._last).max(initial=0)) + 2)
         self._broken: set[int] = set()
         self._false_keys: set[int] = set()
         self._frames, self._is_lent = self._decode(), False
@@ -109,7 +110,7 @@ class Inspection:
             for frame in self._check_packet(decode, packet, min(number, self._stop - 1)):
                 index = given
                 if timed:
-                    index = -1 if frame.time is None else int(known.pts_s.searchsorted(frame.time - SAME_INSTANT_S))
+                    index = -1 if frame.time is None else int(known.find_frames(frame.time))
                 own = awaited.pop(index, None)
                 if own is not None and self._counts(own):
                     if begin and not (given or frame.key_frame or self._broken or known.frames[begin] < 0):
@@ -125,7 +126,7 @@ class Inspection:
         if begin and not (given or self._broken):
             return False
         if timed and decoder.name in ("h264", "hevc"):  # other codecs have packets that show nothing
-            self._broken.update(filter(self._counts, awaited.values()))
+            self._broken.update(own for index, own in awaited.items() if index <= self._last and self._counts(own))
         return True
 
     def _check_packet(self, decode: _Decoding, packet: "av.Packet[Any]", number: int) -> list[av.VideoFrame]:

@@ -121,8 +121,9 @@ class PacketWatch:
         if number >= len(self._keys) or not self._keys[number]:
             return False
         start, stop = self._positions[number - 1 : number + 1]
-        if not 0 < stop - start < _MOST_BYTES or np.any(abs(packets.before_gaps - number) <= USUALLY_REORDERED):
+        if not 0 < stop - start < _MOST_BYTES:
             return False
+        # A header: sync byte; error bit and 13 bits of id; bits for padding (32) and payload (16), and 4 of the counter.
         data = np.fromfile(self._container.name, np.uint8, stop - start + 2 * _TS_BYTES, offset=start)
         for size, lead in _TS_FORMS:
             heads = np.arange(lead, min(stop - start + size, len(data) - 4), size)
@@ -132,7 +133,9 @@ class PacketWatch:
                 before, after = data[own[:-1] + 3], data[own[-1:] + 3]
                 is_padded, has_errors = np.any(before[-1:] & 32), np.any(data[own + 1] & 128)
                 is_unbroken = (np.diff(before) & 15 == 1).all() and not has_errors
-                return bool(is_unbroken and (is_padded or not np.any(after & 15)))
+                is_gapless = np.all(abs(packets.before_gaps - number) > USUALLY_REORDERED)
+                # A frame may just fill its last packet, a counter may start above 0, and the rate may change.
+                return bool(is_unbroken and np.count_nonzero([is_padded, not np.any(after & 15), is_gapless]) >= 2)
         return False
 
     def _ends_whole(self) -> bool:

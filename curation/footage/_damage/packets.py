@@ -47,7 +47,11 @@ class Packets:
     @cached_property
     def frames(self) -> np.ndarray:
         """The frame of each packet, ``[P]``; -1 in front of the first."""
-        return np.searchsorted(self.pts_s, self.times_s + SAME_INSTANT_S) - 1
+        return self.find_frames(self.times_s)
+
+    def find_frames(self, times_s: np.ndarray | float) -> np.ndarray:
+        """The last frame that begins by each of these times."""
+        return np.asarray(np.searchsorted(self.pts_s, times_s + SAME_INSTANT_S) - 1)
 
     @cached_property
     def before_gaps(self) -> np.ndarray:

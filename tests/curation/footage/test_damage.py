@@ -142,6 +142,11 @@ def test_joined_recordings_and_a_start_within_a_group_are_no_damage(film, codec)
     assert ([*used.values()], spans) == (play(whole)[0] * 2, [])
 
 
+def test_a_change_of_rate_at_a_joint_is_no_damage(film):
+    data, slow = film("ts").read_bytes(), film("ts", ticks=range(0, 2 * FRAMES, 2)).read_bytes()
+    assert not salvage(save(film("ts"), data + slow + data))[1]
+
+
 @pytest.mark.parametrize("suffix", SUFFIXES)
 @pytest.mark.parametrize("size", [20, 3000])
 def test_audio_stays_in_sync_behind_damage(film, suffix, size):
