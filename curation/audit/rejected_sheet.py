@@ -160,6 +160,8 @@ def _start(task_file: Path, config: CurationConfig) -> None:
 
 def _look(asked: tuple[Mapping[str, Any], Judged]) -> Seen:
     row, source = asked
+    if row["rule"] == "damaged":
+        return Seen("its frames are damaged or missing")
     try:
         with source.open() as probed:
             return _decide_again(row, probed)

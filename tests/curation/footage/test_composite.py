@@ -15,6 +15,7 @@ from faceloom.building._forecast.pixel_rate import pixel_rate
 from faceloom.curation.footage._composite.assembled import read_gaps, read_identity
 from faceloom.curation.footage._composite.finding import Refused, find_frames, find_playlists, has_frames
 from faceloom.curation.footage._composite.sources import assemble, measure_length_s
+from faceloom.curation.footage._damage.decoding import Inspection
 from faceloom.curation.footage._hearing import heard, plain_hearings
 from faceloom.curation.footage._length import local_length_s
 from faceloom.curation.footage.containers import open_footage
@@ -74,6 +75,10 @@ def check_frames(probed, numbers, gaps=(), rate=10):
         assert list(map(videos.number_of, frames)) == [number % 40 for number in numbers[first:]]
     with open_footage(probed.path) as container:
         assert [tuple(round((at - probed.pts_s[0]) * rate) for at in gap) for gap in read_gaps(container)] == [*gaps]
+    spans = Inspection(probe(probed.path, salvage=True), 3, len(numbers) - 1).finish()
+    damaged = (np.reshape(spans, (-1, 2)) - probed.pts_s[0]) * rate
+    assert all(any(start < before + 1.5 < stop for start, stop in damaged) for before, _ in gaps)
+    assert gaps or not len(damaged)
 
 
 def check_click(probed, at_s=3.5, within_s=0.003):

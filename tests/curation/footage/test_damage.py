@@ -55,9 +55,10 @@ def test_used_frames_are_exact_wherever_ffmpeg_reports_random_damage(film, tmp_p
     assert salvage(whole, 3) == (frames_by_time(whole), [])
     for trial in range(8):
         path = damage_at_random(whole, tmp_path / f"{trial}.{suffix}", rng)
-        if play(path)[1]:
+        frames, is_reported = play(path)
+        if is_reported:
             reported += 1
-            check(whole, path, FRAMES - 4 * GROUP, pieces=1 + trial % 3)
+            check(whole, path, len(frames) - 3 * GROUP, pieces=1 + trial % 3)
     assert reported >= 3
 
 
