@@ -27,12 +27,12 @@ _STRIPED = 3  # times the motion
 _ODDS = 1.5
 """How much more a cell counts that contradicts a lead."""
 
-_LEAST_LEAD, _MOST_LEAD = 0.01, 0.25
+_LEAST_LEAD, _MOST_LEAD = 0.004, 0.25
 """Progressive frames have a lead of 0, and interlaced ones of 0.5. Compression blurs all but the strongest combs."""
 _CLEAR_LEAD = 0.05
 _SWITCH = 0.5
 """The cost of a change of kind or cadence, in leads."""
-_DOUBT = 0.002
+_DOUBT = 0.001
 """The cost of each frame that contradicts its flag. It decides where nothing moves."""
 _MOST_GAP = 0.02
 """Fields that are further apart are not of one picture, or an encoder has mixed them. Weaving them would leave combs."""
@@ -100,7 +100,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     votes = np.array([vote(sign * each[2].take(cells)) for each in (now, before)])
     # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
     leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
-    return Step(min(1.0, fewest / _ENOUGH_CELLS), *leads)
+    return Step(min(1.0, fewest / _ENOUGH_CELLS), *leads.tolist())
 
 
 def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:

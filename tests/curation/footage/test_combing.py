@@ -87,11 +87,11 @@ def test_a_broken_cadence_is_taken_up_again(tmp_path, man, lost):
 
 
 def test_only_the_combed_part_of_a_rotated_programme_changes(tmp_path, man):
-    path = write(tmp_path, [*man[:60], *weave(man, pair_fields("interlaced", 40)), *man[60:]], gop=250)
+    path = write(tmp_path, [*man, *weave(man, pair_fields("interlaced", 40)), *man], gop=250)
     orient(path, (0, 1, -1, 0))
     changed = (read(found(path)) != read(probe(str(path)))).any(axis=(1, 2, 3))
-    assert changed[60:80].all()
-    assert not np.delete(changed, range(54, 86)).any()
+    assert changed[120:140].all()
+    assert not np.delete(changed, range(105, 155)).any()
 
 
 def test_a_mouth_that_moves_now_and_then_is_enough(tmp_path, man):
