@@ -118,7 +118,8 @@ class Opener:
     @contextmanager
     def open(self, judged: Judged) -> Iterator[tuple[Probe, _Sources]]:
         """The source, and what adds its audio file. Raises like :meth:`Judged.probe`, also if it changes in the block."""
-        sources = self._open[judged.clip.path] = self._open.pop(judged.clip.path, None) or _Sources(self._storage)
+        path = judged.clip.path
+        sources = self._open[path] = self._open.pop(path) if path in self._open else _Sources(self._storage)
         for older in list(self._open.values())[: -self._copies]:
             older.close()
         if len(self._open) > _REMEMBERED:
