@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.shards._format.versions import etag_of
 from faceloom.storage._archives.index import read_index
-from faceloom.storage._archives.names import name_part, split_member
+from faceloom.storage._archives.names import follow_parts, split_member
 from faceloom.storage.location import _is_url, location
 from faceloom.storage.transfers import _walk, listing
 
@@ -133,12 +133,8 @@ class Survey:
         return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
     def _version_parts(self, archive: str) -> str | None:
-        versions: list[str] = []
-        part: str | None = archive
-        while part and (version := self.version(part)):
-            versions.append(version)
-            part = name_part(part, 1)
-        return " ".join(versions) or None
+        first = self.version(archive)
+        return first and " ".join([first, *follow_parts(archive, self.version)])
 
     def _widen(self, listed: str) -> None:
         """A list may name a million videos in a folder each, or three in a bucket of a billion files."""

@@ -12,6 +12,7 @@ import typer
 from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
+from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import is_remote
 
@@ -28,6 +29,7 @@ _NOT_REACHED = (
     "other audit pages, contact sheets, and validation videos of training runs",
     "other builds of the same footage that were not named, also those made with --reuse: each has its own analysis",
     "backups and repacked datasets that were not named, and the caches of readers, trainers and Hugging Face datasets",
+    "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
 )
 
 
@@ -124,6 +126,7 @@ def takedown(
                 held.enter_context(outputs.reserved())
             receipts = take_down(findings, reason)
             cleared = [line for each in findings.found for line in beside[each.root].clear(changed=each.changes)]
+            _remove_indexes()
     if as_json:
         print_json(
             [
@@ -145,6 +148,16 @@ def takedown(
         lines.append("nothing was changed; to remove it, run the same command without --plan")
     for line in lines:
         console.print(line, highlight=False, soft_wrap=True)
+
+
+def _remove_indexes() -> None:
+    """All of them: they hold names and content, also of an archive's earlier versions and of archives with captions."""
+    from faceloom.storage._archives.index import remove_indexes
+
+    try:
+        remove_indexes()
+    except OSError as error:
+        raise UserError(f"cannot delete the indexes of archives ({error}); fix that, then run this again") from None
 
 
 def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:

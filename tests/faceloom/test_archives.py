@@ -63,6 +63,7 @@ PACKERS: dict[str, Callable[[dict[str, bytes]], bytes]] = {
     "bzip2.zip": lambda files: pack_zip(files, zipfile.ZIP_BZIP2),
     "lzma.zip": lambda files: pack_zip(files, zipfile.ZIP_LZMA),
     "64.ZIP": lambda files: pack_zip(files, zip64=True),
+    "piped.zip": lambda files: overwrite(pack_zip(files), -6, b"\xff" * 4),  # as `zip -fz -` ends it
     "descriptors.zip": pack_descriptors,
     "pax.tar": pack_tar,
     "gnu.tar": lambda files: pack_tar(files, tarfile.GNU_FORMAT),
@@ -117,6 +118,7 @@ def test_an_archive_reads_like_its_folder(name: str) -> None:
         ("deflated.zip", ["X_part7_partaa", "X_part7_partab", "X_part7_partac"]),
         ("64.ZIP", ["x.zip.001", "x.zip.002", "x.zip.003"]),
         ("one.tgz", ["x.tar.gz.aa", "x.tar.gz.ab", "x.tar.gz.ac"]),
+        ("pax.tar", ["x.tar.aaaa", "x.tar.aaab", "x.tar.aaac"]),
         ("pax.tar", ["x.tar.part-00", "x.tar.part-01", "x.tar.part-02"]),
     ],
 )
@@ -173,6 +175,34 @@ def test_the_whole_members_of_a_cut_off_tar_are_read(name: str) -> None:
     Path(name).write_bytes(PACKERS[name](FILES)[:-50_000])
     assert unpack(name) == {key: FILES[key] for key in ("a.mp4", "a.txt")}
     assert "cut off" in str(index.read_index(name).problem)
+
+
+def test_an_incremental_tar_in_more_than_90_numbered_parts() -> None:
+    Path("a").write_bytes(data := noise(100_000))
+    subprocess.run(["tar", "-Gcf", "whole", "a"], check=True)
+    subprocess.run(["split", "-db1k", "whole", "x.tar."], check=True)
+    names = [path.name for path in Path().glob("x.*")]
+    assert [name for name in names if not is_later_part(name, names)] == ["x.tar.00"]
+    assert unpack("x.tar.00") == {"a": data}
+
+
+@pytest.mark.parametrize("name", ["one.tgz", "streams.tar.gz"])
+def test_a_damaged_tgz_gives_no_damaged_member(name: str) -> None:
+    whole, read = PACKERS[name](FILES), set()
+    for at in random.Random(0).sample(range(20, len(whole) - 20), 30):
+        Path(archive := f"{at}.tgz").write_bytes(overwrite(whole, at, b"bad"))
+        found = index.read_index(archive)
+        assert found.problem
+        for member in found.list_members():
+            if not member.problem:
+                assert read_bytes(location(f"{archive}!/{member.name}")) == FILES[member.name]
+                read.add(member.name)
+    assert ("a.mp4" in read) == (name == "streams.tar.gz")
+
+
+def test_a_right_checksum_clears_the_members_before_a_bad_header() -> None:
+    Path("x.tgz").write_bytes(gzip.compress(pack_tar(FILES) + noise(9000)))
+    assert unpack("x.tgz") == FILES
 
 
 def make_header(size: int, kind: bytes = tarfile.REGTYPE) -> bytes:

@@ -16,6 +16,7 @@ import faceloom
 from faceloom.host._counting import counting
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.memos import read_memo, write_memo
+from faceloom.shards._format.receipts import kept_out
 
 _MEMO = "listing"
 _SCHEMA = pa.schema([("key", pa.binary(16)), ("answer", pa.large_binary())])
@@ -59,11 +60,18 @@ class Answers:
             pool.shutdown(wait=False, cancel_futures=True)
 
     def store(self) -> None:
-        """Keep the answers that were asked for. Raises :class:`UserError` while another command writes the dataset."""
-        if self._dataset is not None and self._used and self._used != self._stored:
-            keys = sorted(self._used)
-            with writing(self._dataset, "build", "build"):
-                write_memo(self._dataset, _MEMO, pa.table([keys, [self._used[key] for key in keys]], _SCHEMA), {})
+        """Keep the answers that were asked for; after a takedown only numbers, since others may name its sources.
+
+        Raises :class:`UserError` while another command writes the dataset.
+        """
+        if self._dataset is None or not self._used or self._used == self._stored:
+            return
+        with writing(self._dataset, "build", "build"):
+            kept = dict(sorted(self._used.items()))
+            if kept_out(self._dataset):
+                kept = {key: each for key, each in kept.items() if isinstance(json.loads(zlib.decompress(each)), int)}
+            if kept != self._stored:
+                write_memo(self._dataset, _MEMO, pa.table([[*kept], [*kept.values()]], _SCHEMA), {})
 
     @cached_property
     def _stored(self) -> dict[bytes, bytes]:

@@ -13,7 +13,7 @@ from faceloom.curation.footage._composite.reading import Unusable
 from faceloom.curation.manifest._finding.contents import Contents, Place
 from faceloom.curation.manifest._finding.names import escape
 from faceloom.curation.manifest._listing import ASK_FOR_FRAMES
-from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Stamp, Survey, hash_version
+from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Folder, Stamp, Survey, hash_version
 from faceloom.curation.manifest.adapters.entries import LeftOut
 from faceloom.host._plural import counted
 from faceloom.storage._archives.entries import ArchiveError
@@ -108,6 +108,18 @@ def stamp_composite(survey: Survey, path: str) -> Stamp:
         elif isinstance(found := next(_read_playlists(survey, above, [name]), None), Found):
             return _stamp_files(survey, above, found.files)
     return UNKNOWN, 0
+
+
+def list_files(survey: Survey, path: str) -> list[str]:
+    """The paths of the files that the source is made of, in order; none if it cannot be read."""
+    above, _, name = path.rpartition("/")
+    names: Iterable[str] = ()
+    with suppress(OSError, Unusable):
+        if frames := split_rate(name):
+            names = order_frames(frames[0], (survey.list_folder(above) or Folder()).names).values()
+        elif isinstance(found := next(_read_playlists(survey, above, [name]), None), Found):
+            names = found.files
+    return [f"{above}/{each}" for each in names]
 
 
 def _stamp_files(survey: Survey, folder: str, names: Iterable[str], *more: object) -> Stamp:

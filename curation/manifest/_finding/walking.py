@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from faceloom.curation.footage._composite.names import is_picture, is_playlist
-from faceloom.curation.manifest._finding.archives import drop_unpacked, find_archives, find_top
+from faceloom.curation.manifest._finding.archives import find_archives, find_top
 from faceloom.curation.manifest._finding.contents import Contents, Place
 from faceloom.curation.manifest._finding.names import UNLISTED, is_companion, is_system_folder, is_video
+from faceloom.curation.manifest._finding.unpacked import drop_unpacked
 from faceloom.curation.manifest._finding.unsuffixed import find_unsuffixed
 from faceloom.curation.manifest._listing import ASK_FOR_SHAPES, ListingConfig
 from faceloom.curation.manifest._survey import Survey

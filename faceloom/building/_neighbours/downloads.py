@@ -1,4 +1,4 @@
-"""Writes the licence and the address that yt-dlp's ``.info.json`` gives for a video into the manifest."""
+"""Writes the licence and the address that yt-dlp's ``.info.json`` or video2dataset's ``.json`` gives into the manifest."""
 
 import json
 from collections.abc import Iterator
@@ -21,6 +21,7 @@ _MOST_MIB = 8
 """YouTube's have about 1 MiB, most of it links to automatic subtitles. Only comments make one much larger."""
 _LONGEST = 500
 """Characters of a licence or an address. Both are repeated for every sample."""
+_OTHER_JSON = "only the .json of video2dataset is read; give other metadata in a list of clips"
 _ROWS = 65_536
 
 
@@ -68,17 +69,30 @@ def _filled(manifest: Path, known: dict[str, Details]) -> Iterator[pa.RecordBatc
 
 def read_details(path: str) -> Details | str:
     """The details, or why there are none. Raises ``OSError``."""
+    is_info = path.lower().endswith(DETAILS)
     try:
-        if (data := read_small(path, _MOST_MIB << 20)) is None:
+        if (data := read_small(path, _MOST_MIB << 20)) is None and is_info:
             return f"it has more than {_MOST_MIB} MiB; write it again with yt-dlp --no-write-comments"
-        info = json.loads(data)
+        info = json.loads(data or b"")
     except (ValueError, RecursionError):
         info = None
+    if not is_info and (info := _unwrap(info)) is None:
+        return _OTHER_JSON
     if not isinstance(info, dict):
         return "it is damaged; write it again with yt-dlp --write-info-json --skip-download"
     licence, address = (_text(info.get(key)) for key in ("license", "webpage_url"))
     is_public = address is not None and address.startswith(("http://", "https://")) and not holds_secret(address)
     return Details(licence and licence[:_LONGEST], address if is_public and len(address or "") <= _LONGEST else None)
+
+
+def _unwrap(sample: object) -> dict[str, object] | None:
+    """What video2dataset says of a ``sample``, in yt-dlp's words. A column of its input may give the licence too."""
+    match sample:
+        case {"url": address, "yt_meta_dict": {"info": {"license": str(licence)}}}:
+            return {"webpage_url": address, "license": licence}
+        case {"url": address, **columns}:
+            return {"webpage_url": address, "license": columns.get("license")}
+    return None
 
 
 def _text(value: object) -> str | None:

@@ -21,6 +21,8 @@ SUBTITLES = (".srt", ".vtt", ".ass", ".ssa", ".sbv", ".ttml", ".lrc", ".srv3", "
 _ENDING = re.compile(
     rf"(?:\.txt|\.info\.json|(?:\.[a-z]{{2,3}}(?:-[\w-]+)?)?(?:{'|'.join(map(re.escape, SUBTITLES))}))$", re.IGNORECASE
 )
+_OF_VIDEO2DATASET = re.compile(r"[0-9]{5,}(?:_[0-9]+)?\.json")
+"""By name, since the .json files of other datasets are large annotations."""
 
 
 class Folders:
@@ -70,6 +72,8 @@ class Folders:
                 named.setdefault((stem, kind), []).append(name)
                 if stem not in stems:  # on Windows and macOS, a trainer finds it in any letter case
                     named.setdefault((f"/{stem.casefold()}", kind), []).append(name)
+        for name in filter(_OF_VIDEO2DATASET.fullmatch, others if self.listing.all_shapes else ()):
+            named.setdefault((name.removesuffix(".json"), DETAILS), [name])
         self._named[folder] = named
         if self.root is not None and others:
             self.others[folder] = others[::-1]

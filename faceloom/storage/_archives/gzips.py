@@ -57,6 +57,8 @@ class Inflater:
         self._zlib, self._stream = _load_zlib(), _Stream()
         self._handle, self._out = ctypes.byref(self._stream), ctypes.create_string_buffer(4 * _STEP_BYTES)
         self._input = b""
+        self.checked = 0
+        """If it read from the beginning: up to this position, gzip's checksums were right."""
         if self._zlib.inflateInit2_(self._handle, _RAW if packed else _GZIP, b"1", ctypes.sizeof(_Stream)):
             raise MemoryError
         weakref.finalize(self, self._zlib.inflateEnd, self._handle)
@@ -98,6 +100,7 @@ class Inflater:
         if self._free < 0:
             raise FormatError(EXPANDS)
         if status == _STREAM_END:
+            self.checked = self.position
             self._begin_next()
         elif stream.data_type & (_BETWEEN_BLOCKS | _IN_LAST_BLOCK) == _BETWEEN_BLOCKS:
             self._free -= _BLOCK_COST_BYTES

@@ -93,16 +93,20 @@ class Index:
         try:
             try:
                 os.utime(self._file)
-            except FileNotFoundError:
+                index = self._connect()
+            except (FileNotFoundError, sqlite3.OperationalError):  # a takedown may remove it at any moment
                 self._write()
-            # A connection for each question is quick, and safe with threads and forks.
-            address = f"{self._file.as_uri()}?mode=ro&immutable=1"
-            with closing(sqlite3.connect(address, uri=True, check_same_thread=False)) as index:
+                index = self._connect()
+            with closing(index):
                 yield from index.execute(query, values)
         except sqlite3.DatabaseError as error:
             self._file.unlink(missing_ok=True)
             code = errno.ENOSPC if error.sqlite_errorcode == sqlite3.SQLITE_FULL else errno.EIO
             raise OSError(code, f"cannot keep an index in {self._file.parent} ({error}); set TMPDIR") from None
+
+    def _connect(self) -> sqlite3.Connection:
+        """A connection for each question is quick, and safe with threads and forks."""
+        return sqlite3.connect(f"{self._file.as_uri()}?mode=ro&immutable=1", uri=True, check_same_thread=False)
 
     def _write(self) -> None:
         self._file = find_folder() / self.key
@@ -140,6 +144,17 @@ def find_folder() -> Path:
     folder = temporary_folder() / "archives"
     folder.mkdir(exist_ok=True)
     return folder
+
+
+def remove_indexes() -> None:
+    """Delete this node's indexes, except those that are being written. Raises ``OSError``."""
+    for file in find_folder().iterdir():
+        if not file.suffix:
+            file.unlink(missing_ok=True)
+        elif file.suffix == ".draft":
+            with suppress(BlockingIOError), file.with_suffix(".lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                file.unlink(missing_ok=True)
 
 
 @cache

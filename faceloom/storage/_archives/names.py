@@ -3,16 +3,20 @@
 import os
 import re
 import string
-from collections.abc import Container
+from collections.abc import Callable, Container, Iterator
+from typing import TypeVar
+
+T = TypeVar("T")
 
 _SUFFIX = r"\.(?:zip|tar|tgz|tbz2?|txz|tzst|tar\.(?:gz|bz2|xz|zstd?|lz4|lzma)|rar|7z)"
 _WHOLE = re.compile(rf"(?:{_SUFFIX}|\.z\d\d)\Z", re.IGNORECASE)
 # `split` counts aa, ab, … or 00, 01, …, and 7-Zip 001, 002, … Later letters are more often a suffix, as in "a.tar.md".
 _PART = re.compile(
-    rf"(?i:{_SUFFIX}[._-]?(?:part|split|chunk)[._-]?)([a-z]{{2,3}}|[0-9]{{1,5}})\Z"
-    rf"|(?i:{_SUFFIX}[._-]?)(a?[a-f][a-z]|[0-9]{{2,5}})\Z"
+    rf"(?i:{_SUFFIX}[._-]?(?:part|split|chunk)[._-]?)(a?[a-z]{{2,3}}|[0-9]{{1,5}})\Z"
+    rf"|(?i:{_SUFFIX}[._-]?)(a{{0,2}}[a-f][a-z]|[0-9]{{2,5}})\Z"
     r"|(?i:[._-]part[._-]?)(a?[a-f][a-z])\Z"
 )
+_MOST_PARTS = 10_000
 _MARK = re.compile(r"!(?:/|\Z)")
 
 
@@ -25,7 +29,22 @@ def is_later_part(name: str, siblings: Container[str]) -> bool:
     """Whether the file continues one of its ``siblings``, and is read through the first part. Takes names or paths."""
     if re.search(r"\.z\d\d\Z", name):
         return f"{name[:-2]}ip" in siblings
+    if name.endswith("9000") and f"{name[:-4]}89" in siblings:
+        return True
     return (before := name_part(name, -1)) is not None and before in siblings
+
+
+def follow_parts(first: str, describe: Callable[[str], T | None]) -> Iterator[T]:
+    """``describe`` of each part after the ``first``, until it gives None."""
+    for step in range(1, _MOST_PARTS):
+        if (name := name_part(first, step)) is None:
+            return
+        if (found := describe(name)) is None:
+            if name.endswith("90") and (found := describe(f"{name}00")):  # `split -d` counts 89, 9000, 9001, …
+                yield found
+                yield from follow_parts(f"{name}00", describe)
+            return
+        yield found
 
 
 def name_part(name: str, step: int) -> str | None:

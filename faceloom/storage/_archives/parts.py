@@ -10,13 +10,12 @@ from typing import Any, NamedTuple
 
 from faceloom.storage import transfers
 from faceloom.storage._archives.entries import CHUNK_BYTES, ArchiveError, FormatError
-from faceloom.storage._archives.names import name_part
+from faceloom.storage._archives.names import follow_parts, name_part
 from faceloom.storage.location import is_remote, location
 
 NEAR_BYTES = 8 << 10
 """Reading over so many bytes is cheaper than another request."""
 _FIRST_BYTES, _REQUEST_BYTES = 4 << 10, 16 << 20
-_MOST_PARTS = 10_000
 _VERSIONS = ("ETag", "etag", "generation", "LastModified", "Last-Modified", "last_modified", "mtime", "created")
 _NO_RANGES = "lies on a server that sends only whole files; download it first"
 
@@ -38,13 +37,14 @@ class Parts:
     @classmethod
     def find(cls, archive: str) -> "Parts":
         """Ask the storage for ``archive`` and the parts that follow it. Raises the errors of the storage."""
-        files = [_describe(archive)]
-        while len(files) < _MOST_PARTS and (name := name_part(archive, len(files))):
+
+        def describe_later(name: str) -> _Part | None:
             try:
-                files.append(_describe(name))
+                return _describe(name)
             except FileNotFoundError:
-                break
-        return cls(tuple(files))
+                return None
+
+        return cls((_describe(archive), *follow_parts(archive, describe_later)))
 
     @property
     def size(self) -> int:

@@ -1,21 +1,23 @@
 """Finds out what kind an archive is, and writes its index as an SQLite file."""
 
 import sqlite3
+import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from tarfile import BLOCKSIZE
 
-from faceloom.storage._archives.entries import MOST_MEMBERS, Entry, FormatError
+from faceloom.storage._archives.entries import EXPANDS, MOST_MEMBERS, Entry, FormatError
 from faceloom.storage._archives.gzips import Inflater, Point
 from faceloom.storage._archives.names import is_archive, name_part
 from faceloom.storage._archives.parts import Cursor, Parts
 from faceloom.storage._archives.tars import parse_header, scan_tar
 from faceloom.storage._archives.zips import HEADER, SPANNED, scan_zip
 
-FORMAT = 1
+FORMAT = 2
 """Raise it whenever an archive would get another index."""
 NESTED = "is an archive inside an archive; unpack the outer one first"
+_UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
 _NAME_LENGTH, _TEXT_BYTES = 4096, 512 << 20
 _SCHEMA = f"""
     PRAGMA journal_mode = OFF;
@@ -52,7 +54,7 @@ def write_index(parts: Parts, file: Path) -> None:
         kind = problem = None
         try:
             kind = _find_kind(parts)
-            _insert(index, _scan(parts, kind, index))
+            _scan(parts, kind, index)
         except FormatError as error:
             problem = str(error)
         if kind == "zip" and index.execute(_OVERLAP, [HEADER.size]).fetchone():
@@ -83,14 +85,25 @@ def _find_kind(parts: Parts) -> str:
     raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
 
 
-def _scan(parts: Parts, kind: str, index: sqlite3.Connection) -> Iterator[Entry | Point]:
+def _scan(parts: Parts, kind: str, index: sqlite3.Connection) -> None:
     def find(name: str) -> Entry | None:
         row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
         return Entry(*row) if row else None
 
-    if kind == "zip":
-        return scan_zip(parts)
-    return scan_tar(parts, Inflater(parts) if kind == "tgz" else Cursor(parts), find)
+    if kind != "tgz":
+        _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, Cursor(parts), find))
+        return
+    stream = Inflater(parts)
+    try:
+        _insert(index, scan_tar(parts, stream, find))
+    except FormatError as error:
+        if str(error) not in (EXPANDS, str(parts.explain_end())):
+            # Damage may show long after the bytes that it spoils, so only a checksum clears a member.
+            with suppress(FormatError):
+                stream.skip(sys.maxsize)
+            if index.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
+                raise FormatError(_UNCHECKED) from None
+        raise
 
 
 def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point]) -> None:

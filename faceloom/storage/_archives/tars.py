@@ -105,6 +105,8 @@ def _read_header(parts: Parts, stream: Cursor | Inflater) -> tuple[tarfile.TarIn
         raise parts.explain_end()
     if info is None or not re.fullmatch(rb"\d{1,18}", size := fields.get(b"size", b"%d" % info.size)):
         raise FormatError(DAMAGED if began else "holds no tar, or is damaged; unpack it first, or download it again")
+    if block.startswith(tarfile.GNU_MAGIC, 257):  # `tarfile` takes the times of an incremental backup for a folder
+        info.name = block[:100].decode("latin-1")
     name = fields.get(b"GNU.sparse.name") or fields.get(b"path") or info.name.encode("latin-1")
     info.size, info.name = int(size), decode_name(name, "latin-1")
     info.linkname = decode_name(fields.get(b"linkpath") or info.linkname.encode("latin-1"), "latin-1")

@@ -111,6 +111,8 @@ def _find_directory(parts: Parts) -> tuple[int, int, bool]:
     if disk:
         raise FormatError(SPANNED)
     stop = parts.size - len(tail) + at
+    if stated == _WRAP - 1:  # `zip -fz` into a pipe omits the record that has the position
+        stated = max(0, stop - size)
     if (shift := stop - size - stated) < 0 or shift % _WRAP:
         raise FormatError("has not the size that it states, so some of it is cut off or damaged; download it again")
     return stop - size, stop, shift > 0

@@ -1,6 +1,7 @@
 """Archives, playlists, frames and videos without a suffix are listed as their plain forms would be."""
 
 import io
+import json
 import shutil
 import tarfile
 import zipfile
@@ -135,6 +136,33 @@ def test_shards_may_repeat_names_and_bad_ones_are_named(listed):
     assert "not used" not in found.told
     with pytest.raises(UserError, match="is cut off"):
         listed({}, "cut.zip")
+
+
+@pytest.mark.parametrize("name", ["p.zip", "p.tar", "p.tgz"])
+def test_a_namesake_of_the_same_size_is_no_copy(listed, name):
+    loose = {"a.mp4": "a", "b.mp4": "b", "h/t.m3u8": PLAYLIST, "h/0.ts": "0", "h/1.ts": "1", **FRAMES}
+    packed = loose | {"b.mp4": "x", "h/1.ts": "x", "take/0007.png": "xxx", "c.mp4": "x"}
+    found = listed({name: packed, "p/c.mp4": "c", **loose})
+    assert [key for key, path in found.column("path").items() if "!" in path] == ["p/b.mp4", "p/h/t.m3u8", "p/take"]
+    assert f"{name}!/c.mp4: a different file has its place" in found.told
+
+
+def test_a_caption_that_was_not_unpacked_is_used_or_named(listed):
+    videos = {"videos/a.mp4": "a", "videos/b.mp4": "b"}
+    found = listed({"p.zip": videos | {"caption/a.txt": "a man", "videos/b.txt": "b"}, **videos})
+    assert found.captions == {"videos/a.mp4": "a man"}
+    assert "not used: p.zip!/videos/b.txt" in found.told
+
+
+def test_video2dataset_gives_licences_and_addresses(listed):
+    said = [{"yt_meta_dict": {"info": {"license": "CC0"}}}, {"yt_meta_dict": None, "license": "MIT"}, {}, {"zzz": 0}]
+    files = {f"{at:08}.json": json.dumps({"url": "https://example.org/v"} | each) for at, each in enumerate(said)}
+    files |= {"00000004.json": "[]"} | {f"{at:08}.mp4": str(at) for at in range(5)}
+    found = listed({"0.zip": pack(".zip", files).replace(b"zzz", b"bad")})
+    assert [*found.column("licence").values()] == ["CC0", "MIT", *["unknown"] * 3]
+    assert ["example.org" in str(row["labels"]) for row in found.rows.values()] == [True] * 3 + [False] * 2
+    assert "00000003.json is damaged" in found.told
+    assert "00000004.json: only the .json of video2dataset" in found.told
 
 
 def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):
