@@ -327,8 +327,13 @@ def test_the_consoles_own_colours_do_reach_the_terminal():
 
 def test_footage_is_opened_at_one_place():
     opened = {file for file, called, _ in calls() if called == "av.open"}
-    assert opened == {"curation/footage/containers.py", "curation/footage/mp4.py", "shards/video.py"}
-    # The other two write, and read the MP4s that the project wrote.
+    assert opened == {
+        "curation/footage/containers.py",
+        "curation/footage/mp4.py",
+        "curation/footage/_composite/assembled.py",
+        "shards/video.py",
+    }
+    # The others write, or read the MP4s that the project wrote.
 
 
 def test_manifests_keep_odd_names_as_they_are(tmp_path):

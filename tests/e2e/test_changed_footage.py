@@ -26,7 +26,7 @@ def test_exports_follow_the_file_that_was_judged(footage, run, tmp_path):
 
     shutil.copy(footage["frozen.mp4"].path, take)
     assert "take.mp4: the file has changed" in faceloom("build", folder, "--out", out, *OPTIONS).stdout
-    assert (clips(out / "export"), len(package.open(out))) == ([], 0)
+    assert (clips(out / "export"), package.open(out).count()) == ([], 0)
 
     shutil.copy(man, take)
     faceloom("build", folder, "--out", out, *OPTIONS)
@@ -35,6 +35,6 @@ def test_exports_follow_the_file_that_was_judged(footage, run, tmp_path):
     shutil.rmtree(out / "export")
     told = faceloom("build", folder.rename(tmp_path / "other"), "--out", out, *OPTIONS).stdout
     assert "nothing to curate" in told
-    assert (clips(out / "export"), len(package.open(out))) == (first, len(first))
+    assert (clips(out / "export"), package.open(out).count()) == (first, len(first))
     assert (out / "dataset/shards/part-00000.base.tar").read_bytes() == tar
     assert run("verify", out)[0] == 0

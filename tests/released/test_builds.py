@@ -41,7 +41,7 @@ def files(folder, pattern="*"):
     return {path.relative_to(folder): path.read_bytes() for path in found}
 
 
-def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_and_inventory(run):
+def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_inventory_and_sources(run):
     page = FINISHED / "audit.html"
     written = page.stat().st_mtime_ns
     before = files(DATASET) | files(FINISHED, "*.mp4")
@@ -50,7 +50,11 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_and_in
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
 
     after = files(DATASET) | files(FINISHED, "*.mp4")
-    assert {str(name) for name, _ in after.items() ^ before.items()} <= {"README.md", "inventory.json"}
+    assert {str(name) for name, _ in after.items() ^ before.items()} <= {
+        "README.md",
+        "inventory.json",
+        "sources.parquet",
+    }
     assert page.stat().st_mtime_ns > written
     assert "third.mp4" in page.read_text()
 

@@ -51,11 +51,15 @@ def test_every_side_file_is_read_as_the_release_read_it(run):
     assert (answers["plain"], answers["training"]) == (["captioned", "other person", "copy"], ["captioned"])
 
 
-def test_its_command_changes_only_card_and_inventory_and_brings_nobody_back(run):
+def test_its_command_changes_only_card_inventory_and_sources_and_brings_nobody_back(run):
     before = files(DATASET) | files(BUILT, "*.mp4")
     assert "nothing to curate" in done(run(*REVIEWED, "--out", BUILT))
     after = files(DATASET) | files(BUILT, "*.mp4")
-    assert {Path(name).name for name, _ in after.items() ^ before.items()} == {"README.md", "inventory.json"}
+    assert {Path(name).name for name, _ in after.items() ^ before.items()} == {
+        "README.md",
+        "inventory.json",
+        "sources.parquet",
+    }
     assert prompts(BUILT) == ["zxq, a man in a car"]
 
 

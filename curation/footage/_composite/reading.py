@@ -19,7 +19,8 @@ from faceloom.storage.transfers import TooLarge, current
 MAX_FILE_BYTES = 256 << 20
 """Of one segment or frame, which is held in memory."""
 _CONNECTIONS = 4
-_T, _R = TypeVar("_T"), TypeVar("_R")
+_T = TypeVar("_T")
+_R = TypeVar("_R")
 
 
 class Unusable(ValueError):
