@@ -21,6 +21,7 @@ from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest._stamps import MISSING, read_stamps
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import _IDENTITY, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
+from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.sources import hash_sources
@@ -51,17 +52,22 @@ def recover_revisions(out: Path) -> tuple[_Revision, ...]:
     )
 
 
+def list_replaced(revisions: Sequence[_Revision]) -> pa.Array:
+    """The ids of the rows that no longer count."""
+    return pa.array([row for each in revisions for row in each.replaced], pa.string())
+
+
 def read_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
     """The rows that count, block by block, with their ``part``, ids, source and ``columns``. What is not recorded is null."""
     parts, names = committed_parts(out) if out.exists() else [], list(dict.fromkeys([*_NAMES, *columns]))
-    replaced = pa.array([row for each in revisions for row in each.replaced], pa.string())
+    replaced = IdIndex(list_replaced(revisions))
     affected = {part for each in revisions for part in each.parts}
     schema = pa.schema([LEDGER_SCHEMA.field(name).with_nullable(True) for name in names])
     for part, stored in zip(parts, read_fragments([ledger_path(out, part) for part in parts], names), strict=True):
         present = stored.column_names
         rows = pa.table([stored[name] if name in present else pa.nulls(len(stored)) for name in names], schema=schema)
         if part in affected:
-            rows = rows.filter(pc.invert(pc.is_in(rows["clip_id"], replaced)))
+            rows = rows.filter(replaced.find(rows["clip_id"]).is_null())
         yield rows.append_column("part", [np.full(len(rows), part, np.int32)])
 
 

@@ -41,6 +41,8 @@ class Additions:
     """How many clips of the manifest stay out for that reason."""
     _is_new: NDArray[np.bool_] | None = None
     """For each clip of the manifest that counts."""
+    _originals: frozenset[tuple[str, str]] = frozenset()
+    """The sources for whose sake a known clip was rejected. If one is decided again, it must not be rejected in turn."""
 
     def blocks(self, size: int) -> Iterator[list[Clip]]:
         """The new clips in order, ``size`` at a time."""
@@ -54,8 +56,9 @@ class Additions:
             _, is_new = _sort_clips(self.manifest, self.limit, self.known, self.taken_down)
         for clip in self.manifest._chosen(is_new):
             # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
-            copied = self.copies.get((clip.dataset, clip.source_key))
-            yield replace(clip, duplicate_of=copied) if copied and not clip.duplicate_of else clip
+            source = clip.dataset, clip.source_key
+            copied = None if source in self._originals else clip.duplicate_of or self.copies.get(source)
+            yield clip if copied == clip.duplicate_of else replace(clip, duplicate_of=copied)
 
     def summary(self, block_clips: int) -> ManifestSummary:
         """What the dataset's record says of its manifests when the new clips are in it."""
@@ -110,10 +113,14 @@ def _find(
 ) -> Additions:
     done, rows, ids = sorted(committed(out, blocks)), [0] * blocks, []
     paths = [ledger_path(out, block) for block in done]
-    fragments = read_fragments(paths, ["clip_id", "of_clip"])
+    fragments = read_fragments(paths, ["clip_id", "of_clip", "dataset", "duplicate_of"])
+    duplicates: dict[str, tuple[str, str]] = {}
     for block, fragment in zip(done, fragments, strict=True):
         ids.append(manifest_rows(fragment)["clip_id"].combine_chunks())
         rows[block] = len(ids[-1])
+        if "duplicate_of" in fragment.column_names:
+            rejected = fragment.filter(fragment["duplicate_of"].is_valid()).to_pylist()
+            duplicates |= {row["clip_id"]: (row["dataset"], row["duplicate_of"]) for row in rejected}
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
     decided = _parse_ids(pa.chunked_array(ids, pa.string()))
     known = np.sort(np.concatenate([decided, _ids(_unboxed.decided_without_box(manifest, outcomes))]))
@@ -128,7 +135,9 @@ def _find(
             f"{out} has {len(known)} clips, and {manifest.path} lists none of them: it is the manifest of another dataset; "
             "choose another --out, or list the old footage and the new in one manifest to add to the dataset"
         )
-    return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new)
+    listed = (clip for _, batch in manifest._rows(None, ["clip_id"]) for clip in batch["clip_id"].to_pylist())
+    originals = frozenset(filter(None, map(duplicates.get, listed)) if duplicates and new.any() else ())
+    return Additions(manifest, limit, known, tuple(rows), int(new.sum()), copies, taken_down, refused, new, originals)
 
 
 def _sort_clips(

@@ -12,11 +12,11 @@ import pyarrow as pa
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.comparing import shows_sample
 from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _Sources
-from faceloom.curation._pipeline.stored_checksums import read_block_checksums
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards._format.sources import Moves
+from faceloom.shards._format.stored_checksums import read_block_checksums
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field

@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from faceloom.curation._pipeline.stored_checksums import FILES_EXTRACT
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.stored_checksums import FILES_EXTRACT
 
 EXTRACTS = (LEDGER, PLACES)
 """What every reader needs. Later steps add their own."""

@@ -8,9 +8,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import read_decisions, write_decisions
 from faceloom.shards._format.measures import read_measures, read_values, write_parts
-from faceloom.shards._format.people import read_people, with_columns, write_people
+from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.prompts import PromptsRecord, read_prompts, write_prompts
 from faceloom.shards._format.receipts import read_receipts, write_receipt

@@ -1,6 +1,7 @@
 """How a takedown removes clips from the files beside the ledger. Each function prepares the files of the kind ``name``."""
 
 import json
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -13,9 +14,10 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue_files import erase_blocks
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, write_decisions
 from faceloom.shards._format.measures import remove_rows
-from faceloom.shards._format.people import read_people, with_columns, write_people
+from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.relations import read_relations_table
 from faceloom.shards._format.sources import PATHS, hash_sources, read_sources
@@ -28,6 +30,7 @@ from faceloom.shards._format.storage import (
     write_atomic,
     write_table,
 )
+from faceloom.shards._format.stored_checksums import read_block_checksums
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import base_of, read_copies, without, write_copies
 from faceloom.storage.location import is_remote
@@ -103,18 +106,23 @@ def erase_measures(loss: Loss, name: str) -> None:
 
 
 def erase_sources(loss: Loss, name: str) -> None:
-    """A source that loses rows keeps a checksum, by which it stays out under another name."""
+    """A source that loses rows keeps the checksums of their files, by which these stay out under other names."""
     if not len(seen := read_sources(loss.root)) or not len(loss.rows):
         return
-    gone, checksums, staying = set(loss.gone.to_pylist()), dict[int, str](), set[int]()
-    for _, rows in fragments(loss.root, ["clip_id", "dataset", "source_key", "file_checksum"], sorted(loss.parts)):
+    gone, checksums, staying = set(loss.gone.to_pylist()), defaultdict[int, set[str]](set), set[int]()
+    columns = ["clip_id", "of_clip", "dataset", "source_key", "file_checksum"]
+    for part, rows in fragments(loss.root, columns, sorted(loss.parts)):
+        older = {row["clip_id"]: row["source"] for row in read_block_checksums(loss.root, part).to_pylist()}
         for source, row in zip(hash_sources(rows).tolist(), rows.to_pylist(), strict=True):
             if row["clip_id"] in gone:
-                checksums[source] = row.get("file_checksum") or checksums.get(source, "")
+                checksums[source].add(row.get("file_checksum") or older.get(row.get("of_clip") or row["clip_id"], ""))
             else:
                 staying.add(source)
     at = pc.index_in(seen["source"], pa.array(list(checksums), pa.uint64()))
-    lost = pc.coalesce(pa.array(list(checksums.values()), pa.string()).take(at), seen["taken_down"])
+    for row in seen.filter(at.is_valid()).to_pylist():
+        checksums[row["source"]].update((row["taken_down"] or "").split())
+    joined = pa.array([" ".join(sorted(each - {""})) for each in checksums.values()], pa.string())
+    lost = pc.coalesce(joined.take(at), seen["taken_down"])
     is_gone = pc.is_in(seen["source"], pa.array(list(checksums.keys() - staying), pa.uint64()))
     paths = {column: pc.if_else(is_gone, None, seen[column]) for column in PATHS}
     write_table(loss.prepared / name, with_columns(seen, taken_down=lost, **paths))

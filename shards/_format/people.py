@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.shards._format.reviewed_people import APPLIED, FOLLOWED, FOUND, is_reviewed
 from faceloom.shards._format.storage import write_table
@@ -115,14 +116,6 @@ def with_choice(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | None) -> 
 def chosen_splits(people: pa.Table) -> set[str]:
     """The ids of chosen people who exist only by a reviewer's split."""
     return set(_notes(people).get(_CHOICE, b"").decode().split()[1:])
-
-
-def with_columns(table: pa.Table, **columns: pa.Array | pa.ChunkedArray) -> pa.Table:
-    """``table`` with other values in these of its ``columns``."""
-    for name, values in columns.items():
-        field = table.schema.field(name)
-        table = table.set_column(table.schema.get_field_index(name), field, values.cast(field.type))
-    return table
 
 
 def _notes(people: pa.Table) -> dict[bytes, bytes]:

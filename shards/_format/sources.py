@@ -25,7 +25,7 @@ SCHEMA = pa.schema(
     ]
 )
 """``size`` and ``stamp`` hold only while the source has this ``revision``. The paths are null unless it has moved.
-``taken_down`` is the checksum of a file that has lost clips, or "" if that is unknown."""
+``taken_down`` is null unless the source has lost clips. It has the known checksums of its files, with spaces between."""
 
 
 def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:

@@ -25,7 +25,8 @@ from faceloom.shards._format.analysis import (
     read_with_fragment,
 )
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract
-from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA, with_columns
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import TAKEN_DOWN, track_of

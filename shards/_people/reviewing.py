@@ -8,8 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, in_force
-from faceloom.shards._format.people import SCHEMA, with_columns
+from faceloom.shards._format.people import SCHEMA
 from faceloom.shards._format.places import Rows
 from faceloom.shards._format.reviewed_people import APPLIED, FOLLOWED, FOUND, REVIEWED, SPLIT_OFF, as_found
 from faceloom.shards._people.sorting import Sorting

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
@@ -21,7 +22,6 @@ from faceloom.shards._format.people import (
     has_choice,
     read_people,
     with_choice,
-    with_columns,
     write_people,
 )
 from faceloom.shards._format.reviewed_people import REVIEWED, SPLIT_OFF, as_found, is_reviewed

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.people import with_columns
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.tracks import TAKEN_DOWN, Span, is_within, track_of
 from faceloom.shards._people.lanes import lane_id
 

@@ -11,8 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.fingerprint import fingerprint
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, Place
-from faceloom.shards._format.people import has_choice, with_choice, with_columns
+from faceloom.shards._format.people import has_choice, with_choice
 from faceloom.shards._format.places import Rows, anchors
 from faceloom.shards._people.names import tidy_name
 from faceloom.shards._people.reviewing import relinked, reviewed, sorting_in_force

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import av
 import numpy as np
 import pytest
+from PIL import Image
 from rich.console import Console
 
 from faceloom.building import _setup
@@ -60,10 +61,10 @@ class Studio:
     def put(self, name, *content):
         (self.footage / name).write_bytes(video(*content))
 
-    def build(self, footage=None, out=None, **options):
+    def build(self, footage=None, out=None, settings=(), **options):
         """Returns the keys of the clips that were decided."""
         self.decided, self.read, self.output = [], [], io.StringIO()
-        request = Request(footage or self.footage, out or self.out, overrides=SETTINGS, **options)
+        request = Request(footage or self.footage, out or self.out, overrides=[*SETTINGS, *settings], **options)
         setup = _setup.Setup(request, Console(file=self.output))
         with suppress(Killed), setup.listing() as manifest:
             curate(setup, manifest)
@@ -283,3 +284,191 @@ def test_remote_footage_goes_by_its_etags(studio, s3):
     studio.put("a.mp4", "a")
     studio.put("b.mp4", "x")
     assert (studio.build(), studio.read) == (["b.mp4"], ["b.mp4"])
+
+
+def take_down(studio, run, name):
+    assert run("takedown", studio.out, "--source", name, "--reason", "asked")[0] == 0
+
+
+def swap(first, second):
+    aside = first.rename(first.with_name("aside"))
+    second.rename(first)
+    aside.rename(second)
+
+
+def write_list(studio, *lines):
+    (table := studio.footage / "list.csv").write_text("\n".join(lines))
+    return table
+
+
+@pytest.mark.parametrize("kind", ["zip", "tar"])
+def test_archives_come_one_by_one_then_as_a_folder_and_then_unpacked(studio, run, tmp_path, kind):
+    folder, archives = tmp_path / "downloads", []
+    for marks in ("abc", "xyz"):
+        for name, mark in zip(ABC, marks, strict=True):
+            studio.put(name, mark)
+            os.utime(studio.footage / name, (1e9, 1e9))
+        archives.append(location(shutil.make_archive(folder / marks, kind, studio.footage)))
+        assert studio.build(archives[-1]) == ABC
+    take_down(studio, run, "abc/a.mp4")
+    assert studio.build(folder) == []
+    for archive in archives:
+        shutil.unpack_archive(archive, archive.with_suffix(""), **({"filter": "data"} if kind == "tar" else {}))
+        archive.unlink()
+    assert studio.build(folder) == []
+    assert studio.rows("path") == sorted(map(str, folder.glob("*/*")))[1:]
+
+
+def test_a_name_a_size_and_a_date_do_not_make_a_video_the_same(studio):
+    for name in "xy":
+        (studio.footage / name).mkdir()
+        studio.put(f"{name}/1.mp4", name)
+        os.utime(studio.footage / name / "1.mp4", (1, 1))
+        assert f"{name}/1.mp4" in studio.build()
+        shutil.rmtree(studio.footage / name)
+
+
+def test_renamed_subfolders_keep_their_duplicates(studio):
+    for name in "xy":
+        (studio.footage / name).mkdir()
+        studio.put(f"{name}/1.mp4", "x")
+    studio.build()
+    (studio.footage / "x").rename(studio.footage / "z")
+    (studio.footage / "y").rename(studio.footage / "w")
+    assert studio.build() == studio.build() == []
+    assert studio.rows("path") == sorted(map(str, studio.footage.rglob("*.mp4")))
+
+
+@pytest.mark.parametrize("copy", ["0.mp4", "z.mp4"])
+def test_a_retried_clip_is_no_duplicate_of_its_duplicate(studio, copy):
+    studio.failing = {("a.mp4", 0)}
+    studio.build()
+    studio.put(copy, "a")
+    studio.build()
+    assert studio.build(retry_failed=True) == ["a.mp4"]
+    assert read_ledger(studio.dataset)["duplicate_of"].drop_null().to_pylist() == ["a.mp4"]
+    assert studio.build() == []
+
+
+def test_a_duplicate_is_decided_if_its_original_changed_in_an_earlier_build(studio):
+    studio.put("b.mp4", "a")
+    studio.build()
+    studio.put("a.mp4", "x")
+    assert (studio.build(limit=1), studio.build(), studio.build()) == (["a.mp4"], ["b.mp4"], [])
+
+
+def test_a_taken_down_file_stays_out_under_the_name_of_another(studio, run, tmp_path):
+    studio.build()
+    take_down(studio, run, "a.mp4")
+    swap(studio.footage / "a.mp4", studio.footage / "b.mp4")
+    assert studio.build() == studio.build() == []
+    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["c.mp4"]
+
+
+def test_a_takedown_holds_for_every_version_and_for_the_last_path(studio, run):
+    studio.build()
+    studio.put("a.mp4", "x")
+    studio.build()
+    (studio.footage / "a.mp4").rename(studio.footage / "y.mp4")
+    studio.build()
+    take_down(studio, run, "a.mp4")
+    studio.put("backup.mp4", "a")
+    studio.put("y.mp4", "y")
+    assert studio.build() == []
+
+
+def test_the_rows_and_files_of_a_table_may_move(studio, run):
+    rows = ["a.mp4,0,2", "a.mp4,2,4", "b.mp4,1,3", "c.mp4,1,3"]
+    studio.build(write_list(studio, "path,start,end", *rows))
+    take_down(studio, run, "b.mp4")
+    (studio.footage / "x").mkdir()
+    for name in ABC:
+        (studio.footage / name).rename(studio.footage / "x" / name)
+    assert studio.build(write_list(studio, "path,start,end", *(f"x/{row}" for row in rows[::-1]))) == []
+
+
+def test_a_source_of_several_files_is_left_alone(studio):
+    table = write_list(studio, "dataset,source_key,path,start,end", "d,k,a.mp4,0,2", "d,k,b.mp4,2,4")
+    assert (studio.build(table), studio.build(table)) == (["k", "k"], [])
+    assert len(set(studio.rows("path"))) == 2
+
+
+def test_a_changed_source_that_is_partly_taken_down_gets_no_new_ids(studio, run, tmp_path):
+    table = write_list(studio, "path,start,end,person", "a.mp4,0,2,anna", "a.mp4,2,4,ben")
+    studio.build(table)
+    assert run("takedown", studio.out, "--person", "anna", "--reason", "asked")[0] == 0
+    studio.put("a.mp4", "x", 5)
+    write_list(studio, "path,start,end", "a.mp4,0,2", "a.mp4,2,4")
+    assert studio.build(table) == []
+    assert studio.build(table, tmp_path / "cut", reuse=studio.out) == ["a.mp4"]
+
+
+def test_a_renamed_folder_resumes_while_all_its_rows_are_replaced(studio, tmp_path):
+    studio.build()
+    studio.footage = studio.footage.rename(tmp_path / "other")
+    studio.build()
+    for name, mark in zip(ABC, "xyz", strict=True):
+        studio.put(name, mark)
+    studio.blocks = 0
+    assert studio.build() == studio.build() == []
+    studio.blocks = None
+    assert (studio.build(), studio.rows("dataset"), studio.rows("revision")) == (ABC, ["talks"] * 3, [1] * 3)
+
+
+def test_a_change_of_size_survives_a_kill_without_checksums(studio):
+    studio.checksums = False
+    studio.build()
+    studio.put("b.mp4", "b", 5)
+    studio.blocks = 0
+    studio.build()
+    (studio.dataset / "dataset.next.json").unlink()
+    studio.blocks = None
+    assert (studio.build(), studio.build()) == (["b.mp4"], [])
+
+
+def test_a_file_that_failed_in_an_older_version_is_decided_if_it_is_newer(studio):
+    studio.checksums, studio.failing = False, {("a.mp4", 0), ("b.mp4", 0)}
+    studio.build()
+    (studio.dataset / "sources.parquet").unlink()
+    written_ns = (studio.footage / "c.mp4").stat().st_ctime_ns
+    os.utime(studio.dataset / "ledger/part-00000.parquet", ns=(written_ns, written_ns))
+    studio.put("b.mp4", "x")
+    os.utime(studio.footage / "b.mp4", (1, 1))  # as wget does
+    assert (studio.build(), studio.build()) == (["b.mp4"], [])
+
+
+def test_a_namesake_of_the_folder_replaces_nothing(studio, tmp_path):
+    studio.build()
+    studio.footage = tmp_path / "tuesday/talks"
+    studio.footage.mkdir(parents=True)
+    studio.put("a.mp4", "x")
+    with pytest.raises(UserError, match="other videos under the same names"):
+        studio.build()
+
+
+def test_a_playlist_grows_and_is_taken_down(studio, run):
+    def record(seconds):
+        with av.open(str(studio.footage / "live/talk.m3u8"), "w", options={"hls_time": "1"}) as container:
+            stream = container.add_stream("libx264", rate=5, width=16, height=16, options={"g": "5"})
+            for _ in range(5 * seconds):
+                container.mux(stream.encode(av.VideoFrame.from_ndarray(np.zeros((16, 16, 3), np.uint8))))
+            container.mux(stream.encode())
+        return studio.build()
+
+    (studio.footage / "live").mkdir()
+    assert (record(2), record(2), record(3)) == ([*ABC, "live/talk.m3u8"], [], ["live/talk.m3u8"])
+    take_down(studio, run, "live/talk.m3u8")
+    assert record(4) == []
+    (studio.footage / "live/talk3.ts").unlink()
+    assert record(3) == []
+    (studio.footage / "live").rename(studio.footage / "other")
+    assert (studio.build(), studio.rows()) == ([], ABC)
+
+
+def test_frames_are_decided_again_at_another_rate(studio):
+    (studio.footage / "take").mkdir()
+    for number in range(30):
+        Image.new("RGB", (16, 16)).save(studio.footage / f"take/{number:04d}.png")
+    studio.build()
+    assert [len(studio.build(settings=[f"listing.frames_fps={fps}"])) for fps in (25, 30, 30)] == [1, 1, 0]
+    assert (studio.build(), len(studio.rows())) == ([], 4)

@@ -10,6 +10,7 @@ import pytest
 
 import faceloom
 from faceloom._review.state import NEW, State
+from faceloom.building._decisions.steps import bring_decisions
 from faceloom.curation.audit.apply import apply
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
@@ -216,3 +217,25 @@ def test_repack_and_takedown_know_where_a_file_lies_today(root, tmp_path):
     assert trained_on(root) == ids(OLD)
     assert kept_out(root).has_file(moved["path"], ())
     assert "other.mp4" not in texts(root)
+
+
+def test_another_cut_inherits_no_person_by_a_replaced_place(root, tmp_path):
+    for sample in ids(OLD):
+        decide_person(root, "drop", person_of(root, sample))
+    find_people(cut := embedded_dataset(tmp_path / "cut", *NOW))
+    bring_decisions(cut, grow(root))
+    assert dropped(cut) == dropped(root) == {ids(NEW_TALK)[0]}
+
+
+def test_a_drop_follows_its_file_when_another_takes_the_name(tmp_path):
+    def of_file(made, checksum):
+        return [replace(row, _file_checksum=checksum) for row in made[0]], made[1]
+
+    old, now = of_file(OLD, "1:a"), [of_file(NEW_TALK, "1:b"), of_file(OTHER, "1:a")]
+    before = DatasetRecord.load(root := embedded_dataset(tmp_path / "set", old))
+    decide(root, "drop", "talk.mp4", 0)
+    revise(embedded_dataset(root, old, *now), before, old)
+    bring_decisions(cut := embedded_dataset(tmp_path / "cut", *now), root)
+    assert bring_decisions(root, None)
+    assert not bring_decisions(root, None)
+    assert dropped(cut) == dropped(root) == {ids(NEW_TALK)[0], *ids(OTHER)}

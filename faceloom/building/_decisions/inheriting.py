@@ -1,6 +1,6 @@
 """Takes over the decisions of an earlier build, which is only read."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -24,8 +24,7 @@ def to_inherit(earlier: Path, theirs: Sequence[Decision], dataset: Path, own: Se
     removed = {name for receipt in read_receipts(dataset) for name in receipt.removed_decisions}
     if not (new := [each for each in theirs if each.id not in known and each.id not in removed]):
         return []
-    replaced = set(read_replaced(earlier).ids.to_pylist())  # their captions describe other pictures
-    new = [each for each in new if each.action != "caption" or not replaced & {place.sample for place in each.places}]
+    new = _without_replaced(earlier, new)
     renaming = Renaming(earlier, dataset)
     new = _with_other_anchors(earlier, list(map(renaming, _with_times(earlier, new))), renaming)
     if kept_out(dataset).keys - kept_out(earlier).keys:
@@ -53,6 +52,28 @@ def merged(own: Sequence[Decision], theirs: Sequence[Decision], new: Sequence[De
 
 def _changed(decision: Decision, change: _Change) -> Decision:
     return decision.model_copy(update={"places": change(decision.places), "others": change(decision.others)})
+
+
+def _without_replaced(earlier: Path, decisions: list[Decision]) -> list[Decision]:
+    """The place of a replaced sample or lane may show other pictures now, and somebody else."""
+    if not (replaced := read_replaced(earlier)):
+        return decisions
+    people, samples = read_people(earlier), set(replaced.ids.to_pylist())
+    lanes, is_old, current = Places(people), replaced.among(people), replaced.without(people)
+
+    def staying(places: tuple[Place, ...]) -> tuple[Place, ...]:
+        return tuple(place for place in places if set(is_old[lanes.match(place)]) != {True})
+
+    def anchored(places: tuple[Place, ...]) -> tuple[Place, ...]:
+        if staying(places) == places or len(ids := people_at(lanes, people["person"], places)) != 1:
+            return staying(places)
+        return anchors(current.filter(pc.equal(current["person"], ids[0])))
+
+    return _with_places_left(
+        (each, _changed(each, staying if each.action == "split" else anchored) if each.of == "person" else each)
+        for each in decisions
+        if each.action != "caption" or samples.isdisjoint(place.sample for place in each.places)
+    )
 
 
 def _with_times(earlier: Path, decisions: list[Decision]) -> list[Decision]:
@@ -97,5 +118,8 @@ def _without_taken_down(dataset: Path, decisions: list[Decision]) -> list[Decisi
     def still_shown(places: tuple[Place, ...]) -> tuple[Place, ...]:
         return tuple(place for place in places if any(len(each.at(place)) for each in shown))
 
-    pairs = ((each, _changed(each, still_shown)) for each in decisions)
+    return _with_places_left((each, _changed(each, still_shown)) for each in decisions)
+
+
+def _with_places_left(pairs: Iterable[tuple[Decision, Decision]]) -> list[Decision]:
     return [now for was, now in pairs if (bool(now.places), bool(now.others)) == (bool(was.places), bool(was.others))]

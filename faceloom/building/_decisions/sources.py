@@ -9,10 +9,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._pipeline.stored_checksums import read_stored_checksums
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import Decision, Place
 from faceloom.shards._format.places import Places, committed_parts, fragments, read_samples
+from faceloom.shards._format.replaced import read_replaced
+from faceloom.shards._format.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
@@ -32,13 +33,15 @@ def _read_sources(root: Path, catalogue: Catalogue) -> pa.Table:
     # The analysis comes first, because older datasets have only that, and it leaves out an audio file that is not used.
     stored = files["source"].take(pc.index_in(pc.coalesce(rows["of_clip"], clips), files["clip_id"]))
     checksums = pc.if_else(pc.is_valid(clips), pc.coalesce(stored, rows["file_checksum"]), None)
-    rows = rows.select(["dataset", "source_key"]).append_column("file", checksums)
+    rows = rows.select(["clip_id", "dataset", "source_key"]).append_column("file", checksums)
+    rows = rows.append_column("replaced", [read_replaced(root).among(rows)])
     return rows.append_column("part", [np.repeat(np.array(parts, np.int32), list(map(len, ledgers)))]).combine_chunks()
 
 
 def _list_files(rows: pa.Table) -> dict[Source, str | None]:
-    """The file of each source in ``rows`` that was judged last."""
+    """The file of each source in the ``rows`` that count."""
     found: dict[Source, str | None] = {}
+    rows = rows.filter(pc.invert(rows["replaced"]))
     for dataset, key, file in zip(*(rows[name].to_numpy() for name in ("dataset", "source_key", "file")), strict=True):
         found[dataset, key] = file or found.get((dataset, key))
     return found
@@ -64,12 +67,17 @@ class Renaming:
                 rows, "source_key", {place.source for each in only for place in (*each.places, *each.others)}
             )
         before, by_file = _list_files(rows), defaultdict(list)
-        keys = _select(self._rows, "file", filter(None, before.values()))["source_key"].to_numpy()
+        replaced = rows.filter(rows["replaced"]).select(["clip_id", "file"]).drop_null().to_pydict()
+        keys = _select(self._rows, "file", filter(None, [*before.values(), *replaced["file"]]))["source_key"].to_numpy()
         for source, file in _list_files(_select(self._rows, "source_key", keys)).items():
             by_file[file].append(source)
         self._before = before
         same = {source: by_file[file] for source, file in before.items() if file}
         self._names = {source: names for source, names in same.items() if names and names != [source]}
+        self._of_replaced = {
+            sample: by_file[file] for sample, file in zip(*replaced.values(), strict=True) if by_file[file]
+        }
+        """Today's names of the files of replaced samples, as after two files have swapped their names."""
 
     @cached_property
     def sources(self) -> Mapping[Source, str | None]:
@@ -83,13 +91,13 @@ class Renaming:
 
     @cached_property
     def _samples(self) -> Places:
-        keys = {key for names in self._names.values() for _, key in names}
+        keys = {key for names in (*self._names.values(), *self._of_replaced.values()) for _, key in names}
         parts = _select(self._rows, "source_key", keys)["part"].unique().to_pylist()
         return Places(_select(read_samples(self._dataset, parts), "source_key", keys))
 
     def __call__(self, decision: Decision) -> Decision:
         """``decision`` with each place under all names that its video has now."""
-        if not self._names:
+        if not self._names and not self._of_replaced:
             return decision
         return decision.model_copy(
             update={"places": self.places(decision.places), "others": self.places(decision.others)}
@@ -103,7 +111,7 @@ class Renaming:
         """The same for ``places``."""
         found = []
         for place in places:
-            names = self.names((place.dataset, place.source))
+            names = [*self.names((place.dataset, place.source)), *self._of_replaced.get(place.sample, ())]
             named = [place.model_copy(update={"dataset": dataset, "source": source}) for dataset, source in names]
             # A list of clips may give one file many names, each for another span.
             found += [each for each in named if each == place or len(self._samples.at(each))] or named[:1]

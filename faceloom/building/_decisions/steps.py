@@ -5,7 +5,6 @@ from pathlib import Path
 
 from faceloom.building._decisions.inheriting import merged, to_inherit
 from faceloom.building._decisions.sources import Renaming
-from faceloom.curation._pipeline.stored_checksums import FILES_EXTRACT
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime._tasks import map_tasks
@@ -20,6 +19,7 @@ from faceloom.shards._format.decisions import (
 )
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people_of_samples import has_people
+from faceloom.shards._format.stored_checksums import FILES_EXTRACT
 
 
 def bring_decisions(dataset: Path, earlier: Path | None) -> list[str]:

@@ -1,27 +1,39 @@
 """Finds the sources whose files are no longer the files that were judged."""
 
+from contextlib import suppress
+from pathlib import Path
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.building._sources.contents import Contents
-from faceloom.building._sources.tables import Flags, flags, hash_originals, parse_sizes, strip_audio
+from faceloom.building._sources.tables import Flags, among, flags, hash_originals, parse_sizes, strip_audio
+from faceloom.shards.dataset import ledger_path
+from faceloom.storage.location import is_remote
 
 
-def find_changed(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> tuple[Flags, Flags]:
+def find_changed(
+    dataset: Path, listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents
+) -> tuple[Flags, Flags]:
     """Which sources have changed, and which could not be read to find out. The tables have the same sources in each row.
 
     A file is read only if it has another stamp than it was ``seen`` with, and the size that was ``judged``.
     """
     was_seen, has_checksum = flags(seen["source"].is_valid()), flags(judged["checksum"].is_valid())
     is_there = flags(listed["stamp"].is_valid())
-    suspect = is_there & ~flags(pc.equal(listed["stamp"], seen["stamp"]))
+    # A kill may have come between storing a stamp and storing the revision that it holds for.
+    interrupted = flags(pc.not_equal(listed["revision"], seen["revision"]))
+    suspect = is_there & (interrupted | ~flags(pc.equal(listed["stamp"], seen["stamp"])))
     size = pc.coalesce(parse_sizes(judged["checksum"]), seen["size"])
     resized = flags(pc.not_equal(listed["size"], size)) & flags(
         pc.greater_equal(pc.min_element_wise(listed["size"], size), 0)
     )
-    never_read = was_seen & ~has_checksum & flags(judged["failed"])
-    changed = (suspect & (resized | never_read)) | (is_there & flags(judged["mixed"]))
+    never_read = ~has_checksum & flags(judged["failed"])
+    older = never_read & is_there & ~was_seen
+    files = zip(listed["path"].filter(older).to_pylist(), judged["part"].filter(older).to_pylist(), strict=True)
+    never_read[older] = [_is_newer(path, ledger_path(dataset, part)) for path, part in files]
+    changed = (suspect & (resized | never_read | (interrupted & ~has_checksum))) | (is_there & flags(judged["stale"]))
 
     to_read, unread = suspect & has_checksum & ~changed, np.zeros(len(listed), bool)
     now, was = contents.read(listed.filter(to_read)), judged["checksum"].filter(to_read)
@@ -33,7 +45,14 @@ def find_changed(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: C
     )
     unread[to_read] = flags(now.is_null())
     # A duplicate was rejected unseen, for the sake of an original that is gone now.
-    return changed | (is_there & flags(pc.is_in(hash_originals(judged), listed["source"].filter(changed)))), unread
+    return changed | (is_there & among(hash_originals(judged), listed["source"].filter(changed))), unread
+
+
+def _is_newer(path: str, fragment: Path) -> bool:
+    """False unless both are local. Downloaders set a file's date back, so its ctime counts."""
+    with suppress(OSError):
+        return not is_remote(fragment) and Path(path).stat().st_ctime_ns > fragment.stat().st_mtime_ns
+    return False
 
 
 def _has_audio(checksums: pa.Array | pa.ChunkedArray) -> Flags:

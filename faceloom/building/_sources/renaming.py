@@ -12,15 +12,17 @@ from faceloom.building._sources.contents import Contents
 from faceloom.building._sources.tables import (
     NAMES,
     Flags,
+    among,
     flags,
     hash_originals,
     look_up,
     parse_sizes,
     strip_audio,
-    with_columns,
 )
 from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.receipts import KeptOut, file_key
 from faceloom.shards._format.sources import hash_sources, hash_texts
 
 
@@ -53,6 +55,8 @@ def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np
             if evidence == "checksum":
                 theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
                 ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
+            elif columns == ["stamp"]:  # among a million files called 00001.mp4, some share size and date
+                theirs = with_columns(theirs, stamp=pc.if_else(theirs["checksum"].is_null(), theirs["stamp"], None))
             at, other = _pair(ours.select(columns), theirs.select(columns), unique=evidence == "stamp")
             found[new[at]] = old[other]
     return found
@@ -61,7 +65,7 @@ def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np
 def _read_if_alike(listed: pa.Table, checksums: pa.ChunkedArray, contents: Contents) -> pa.Array:
     """The checksums of the videos that may have one of ``checksums``, going by their size; null for the others."""
     sizes = parse_sizes(checksums).drop_null()
-    may_be = flags(pc.is_in(listed["size"], sizes)) | (flags(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes)))
+    may_be = among(listed["size"], sizes) | (flags(pc.equal(listed["size"], UNKNOWN)) & bool(len(sizes)))
     may_be &= flags(listed["stamp"].is_valid())
     return pc.replace_with_mask(
         pa.nulls(len(listed), pa.string()), pa.array(may_be), strip_audio(contents.read(listed.filter(may_be)))
@@ -86,7 +90,7 @@ def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np
 
 def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np.int64]) -> dict[str, str]:
     """Old names by new ones. Half of the keys that both have must be the same files: two folders may share an intro."""
-    is_new = ~flags(pc.is_in(listed["dataset"], judged["dataset"].unique())) & (found >= 0)
+    is_new = ~among(listed["dataset"], judged["dataset"]) & (found >= 0)
     ours, theirs = listed.select(NAMES).filter(is_new), judged.select(NAMES).take(found[is_new])
     same_key = pc.equal(ours["source_key"], theirs["source_key"])
     votes = Counter(zip(*(table["dataset"].filter(same_key).to_pylist() for table in (ours, theirs)), strict=True))
@@ -95,24 +99,35 @@ def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np
         keys = [
             rows["source_key"].filter(pc.equal(rows["dataset"], name)) for rows, name in ((listed, new), (judged, old))
         ]
-        if new not in renamed and old not in taken and 2 * count >= flags(pc.is_in(*keys)).sum():
+        if new not in renamed and old not in taken and 2 * count >= among(*keys).sum():
             renamed[new] = old
             taken.add(old)
     return renamed
 
 
-def find_returned(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> Flags:
-    """Which sources have lost clips in a takedown under another name, which the receipts would not recognise."""
-    lost, found = seen.filter(seen["taken_down"].is_valid()), np.zeros(len(listed), bool)
-    if len(lost):
-        is_known = flags(pc.is_in(listed["source"], judged["source"])) | flags(
-            pc.is_in(listed["source"], lost["source"])
-        )
-        new = listed.filter(is_new := ~is_known & flags(listed["whole"]))
-        checksums = strip_audio(lost["taken_down"])
-        stamps = lost["stamp"].filter(pc.equal(checksums, "")).drop_null()
-        same_bytes = pc.is_in(_read_if_alike(new, checksums, contents), checksums)
-        found[is_new] = flags(same_bytes) | flags(pc.is_in(new["stamp"], stamps))
+def find_returned(
+    listed: pa.Table, known: list[tuple[pa.Table, pa.Table]], taken_down: KeptOut, contents: Contents
+) -> Flags:
+    """Which files have lost clips in a takedown under another name, which the receipts would not recognise.
+
+    ``known`` has what each dataset has judged and seen. The last one has seen all takedowns.
+    """
+    lost = known[-1][1].filter(pc.field("taken_down").is_valid())
+    if not len(lost):
+        return np.zeros(len(listed), bool)
+    checksums = strip_audio(pc.list_flatten(pc.split_pattern(lost["taken_down"], " ")))
+    found, is_new = flags(listed["whole"]) & ~among(listed["source"], lost["source"]), np.ones(len(listed), bool)
+    for tables in known:
+        judged, seen = (look_up(table, listed["source"]) for table in tables)
+        is_judged = flags(judged["source"].is_valid())
+        was_spared = among(strip_audio(judged["checksum"]), checksums)
+        found &= ~(is_judged & (was_spared | flags(pc.equal(listed["stamp"], seen["stamp"]))))
+        is_new &= ~is_judged
+    asked = listed.filter(found)
+    same_bytes = among(_read_if_alike(asked, checksums, contents), checksums)
+    same_stamp = among(asked["stamp"], lost["stamp"].filter(pc.equal(lost["taken_down"], "")))
+    same_path = np.array([bool(path) and file_key(path) in taken_down.keys for path in asked["path"].to_pylist()], bool)
+    found[found.copy()] = same_bytes | (is_new[found] & (same_stamp | same_path))
     return found
 
 

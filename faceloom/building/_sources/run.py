@@ -16,12 +16,12 @@ from faceloom.building._sources.renaming import find_returned, recognise, write_
 from faceloom.building._sources.tables import (
     NAMES,
     Flags,
+    among,
     flags,
     list_sources,
     look_up,
     read_judged,
     stamp_paths,
-    with_columns,
 )
 from faceloom.curation._revisions import Numbers, find_failed, plan_revision, read_revisions
 from faceloom.curation.manifest._stamps import MISSING
@@ -30,7 +30,8 @@ from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.manifest.ingest import _printable
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, hash_sources, read_sources
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import _Revision
@@ -63,22 +64,21 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
 
     Writes nothing to the output. ``join`` joins a running cluster. Raises :class:`UserError`.
     """
-    dataset, contents = request.dataset, Contents(join)
+    dataset, contents, taken_down = request.dataset, Contents(join), kept_out(request.dataset)
     revisions, stored = read_revisions(dataset), read_sources(dataset)
     judged = read_judged(dataset, revisions)
     seen = stored if reused is None else _merge(stored, _list_taken_down(reused))
     known = [] if reused is None else [(read_judged(reused, read_revisions(reused)), read_sources(reused))]
-    manifest, listed, lines = _rename(path, [*known, (judged, seen)], contents)
+    manifest, listed, lines = _rename(path, [*known, (judged, seen)], taken_down, contents)
     was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
 
-    # A kill may have come between storing a stamp and storing the revision that it holds for.
-    valid = with_columns(last, stamp=pc.if_else(pc.equal(last["revision"], numbers), last["stamp"], None))
-    changed, unread = find_changed(
-        with_columns(listed, stamp=pc.if_else(counts, listed["stamp"], None)), was, valid, contents
-    )
-    barred = _find_barred(dataset, manifest, with_columns(was, source=listed["source"]), changed)
+    asked = with_columns(listed, revision=numbers, stamp=pc.if_else(counts, listed["stamp"], None))
+    changed, unread = find_changed(dataset, asked, was, last, contents)
+    _refuse_namesakes(request, listed["path"], pc.coalesce(last["path"], was["path"]), changed, counts)
+    barred = _find_barred(taken_down, manifest, with_columns(was, source=listed["source"]), changed)
+    barred |= changed & flags(last["taken_down"].is_valid())
     changed &= ~barred
     failed = find_failed(dataset, manifest, request.limit) if request.retry_failed else []
     revision = plan_revision(dataset, listed["source"].filter(changed).to_pylist(), failed)
@@ -109,15 +109,14 @@ def name_missing(request: Request) -> list[str]:
 
 
 def _rename(
-    path: Path, known: list[tuple[pa.Table, pa.Table]], contents: Contents
+    path: Path, known: list[tuple[pa.Table, pa.Table]], taken_down: KeptOut, contents: Contents
 ) -> tuple[Manifest, pa.Table, list[str]]:
     """Rewrite the manifest, if need be. ``known`` has what each dataset has judged and seen; the last one decides."""
     manifest = open_manifest(path)
     given = listed = list_sources(manifest)
     for judged, seen in known:
         listed = recognise(listed, judged, seen, contents)
-    everything = pa.concat_tables(judged.select(["source"]) for judged, _ in known)
-    returned = find_returned(listed, everything, known[-1][1], contents)
+    returned = find_returned(listed, known, taken_down, contents)
     lines = [*_tell(given.filter(returned), "left out, because clips of this file were taken down under another name")]
     if returned.all():
         raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
@@ -135,10 +134,26 @@ def _hash_clips(manifest: Manifest) -> np.ndarray:
     return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(None, NAMES)])
 
 
-def _find_barred(dataset: Path, manifest: Manifest, judged: pa.Table, changed: Flags) -> Flags:
+def _refuse_namesakes(
+    request: Request, paths: pa.ChunkedArray, before: pa.ChunkedArray, changed: Flags, counts: Flags
+) -> None:
+    """``tuesday/clips/1.mp4`` has the dataset and the key of ``monday/clips/1.mp4``, but must not replace it."""
+    known = counts & flags(before.is_valid())
+    if not known.any() or not changed[known].all():
+        return
+    paths, before = paths.filter(known), before.filter(known)
+    folders = (pc.replace_substring_regex(each, "[^/]+$", "") for each in (paths, before))
+    if flags(pc.not_equal(*folders)).all() and (stamp_paths(before)["size"] != MISSING).all():
+        raise UserError(
+            f"{request.dataset} has other videos under the same names, such as {before[0]} for {paths[0]}; to add the new "
+            f"ones, give a folder that has both; to replace the old ones, move these away"
+        )
+
+
+def _find_barred(taken_down: KeptOut, manifest: Manifest, judged: pa.Table, changed: Flags) -> Flags:
     """Which ``changed`` sources have lost anything in a takedown. Under new ids, that would come back."""
     barred = np.zeros(len(judged), bool)
-    if changed.any() and (taken_down := kept_out(dataset)):
+    if changed.any() and taken_down:
         barred[changed] = [bool(row["path"]) and taken_down.may_show(row) for row in judged.filter(changed).to_pylist()]
         sources, of_clips = np.asarray(judged["source"]), _hash_clips(manifest)
         barred |= np.isin(sources, of_clips[find_taken_down(manifest, np.isin(of_clips, sources[changed]), taken_down)])
@@ -162,22 +177,22 @@ def _list_taken_down(dataset: Path) -> pa.Table:
 
 
 def _merge(rows: pa.Table, older: pa.Table) -> pa.Table:
-    others = older.filter(pc.invert(pc.is_in(older["source"], rows["source"])))
+    others = older.filter(~among(older["source"], rows["source"]))
     return pa.concat_tables([rows.cast(SCHEMA), others]).sort_by("source")
 
 
 def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.ChunkedArray | pa.Array) -> pa.Table:
     """The judged sources whose files are gone. A source that is merely not listed this time is not."""
-    others = judged.filter(pc.invert(pc.is_in(judged["source"], present)))
+    others = judged.filter(~among(judged["source"], present))
     paths = pc.coalesce(look_up(seen, others["source"])["path"], others["path"])
     return others.filter(stamp_paths(paths)["size"] == MISSING)
 
 
 def _continues(listed: pa.Table, judged: pa.Table, missing: pa.Table) -> bool:
     """People download one part of a dataset after the other, and delete the last to make room."""
-    if flags(pc.is_in(missing["dataset"], listed["dataset"].unique())).any():
+    if among(missing["dataset"], listed["dataset"]).any():
         return True
-    archive, is_member, _ = listed["path"][0].as_py().partition("!/")
+    archive, is_member, _ = (listed["path"][0].as_py() or "").partition("!/")
     members = judged["path"].filter(pc.match_substring(judged["path"], "!/"))
     return bool(is_member and flags(pc.starts_with(members, archive.rpartition("/")[0] + "/")).any())
 

@@ -8,11 +8,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation._pipeline.stored_checksums import read_stored_checksums
-from faceloom.curation._revisions import read_rows
+from faceloom.curation._revisions import Numbers, list_replaced, read_rows
 from faceloom.curation.manifest._stamps import STAMP, read_stamps
 from faceloom.curation.manifest.clips import Manifest
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts
+from faceloom.shards._format.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import RECORD_NAME, _Revision
 
 Flags = NDArray[np.bool_]
@@ -22,17 +23,23 @@ _STAMPED_ROWS = 65_536
 
 
 def list_sources(manifest: Manifest) -> pa.Table:
-    """The first ``row`` of each ``source``, with its ``size`` and ``stamp``, and whether it lists the ``whole`` file.
+    """The first ``row`` of each ``source``, with its ``size`` and ``stamp``, and whether its key stands for a ``whole`` file.
 
     The stamp covers the file's name without its folder, and its audio file. It is null if the storage gives no version.
+    A list may give the clips of one source several files. Such a path is null, so it is neither compared nor followed.
     """
-    rows = pa.Table.from_batches(batch for _, batch in manifest._rows(None, [*_OF_SOURCE, "t0_s", "t1_s"]))
-    whole = pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())
-    rows = _first_of_each(with_columns(rows.select(_OF_SOURCE), whole=whole, row=np.arange(len(rows))))
+    clips = pa.Table.from_batches(batch for _, batch in manifest._rows(None, [*NAMES, *PATHS, "t0_s", "t1_s"]))
+    sources = hash_sources(clips)
+    first = np.sort(np.unique(sources, return_index=True)[1])
+    rows = with_columns(clips.take(first), source=sources[first], row=first)
+    for name in PATHS if len(rows) < len(clips) else ():
+        differs = flags(pc.not_equal(clips[name], look_up(rows.select(["source", name]), pa.array(sources))[name]))
+        rows = with_columns(rows, **{name: pc.if_else(np.isin(sources[first], sources[differs]), None, rows[name])})
     videos, audio = stamp_paths(rows["path"]), stamp_paths(rows["audio_path"])
-    names = pc.replace_substring_regex(rows["path"], "(?s)^.*/", "")
+    names, keys = (pc.replace_substring_regex(rows[name], "(?s)^.*/", "") for name in ("path", "source_key"))
+    whole = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())) | flags(pc.equal(names, keys))
     stamps = hash_texts(names, pa.array(videos["version"]), pa.array(audio["version"]))
-    return with_columns(rows, size=videos["size"], stamp=pa.array(stamps, mask=videos["version"] == 0))
+    return with_columns(rows, whole=whole, size=videos["size"], stamp=pa.array(stamps, mask=videos["version"] == 0))
 
 
 def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
@@ -46,23 +53,20 @@ def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
 def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     """The first row of each ``source`` in the ledger, and the ``checksum`` of its files, if that is known.
 
-    A source is ``mixed`` if it changed while it was decided, ``scattered`` if it moved then, and ``failed`` if all rows are.
-    An ``older`` one has its checksum only in the stored analysis, if at all.
+    A source is ``stale`` if it changed while it was decided, or is the duplicate of a file that has changed since. It is
+    ``scattered`` if it moved while it was decided, and ``failed`` if all rows are. An ``older`` one has its checksum only
+    in the stored analysis, if at all.
     """
-    columns = [*_OF_SOURCE, "clip_id", "part", "outcome", "error", "file_checksum"]
-    blocks = [
-        rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).select(columns)
-        for rows in read_rows(dataset, revisions, [name for name in columns if name != "part"])
-    ]
-    rows = pa.concat_tables(blocks) if blocks else pa.schema(dict.fromkeys(columns, pa.string())).empty_table()
+    rows = _read_clips(dataset, revisions)
     has_failed, checksums = flags(pc.equal(rows["outcome"], "failed")), rows["file_checksum"]
-    is_older = flags(checksums.is_null()) & flags(rows["duplicate_of"].is_null()) & ~has_failed
+    is_older = flags(checksums.is_null()) & flags(rows["duplicate_of"].is_null())
+    is_older &= flags(pc.not_equal(rows["outcome"], "failed"))
     if is_older.any() and (dataset / RECORD_NAME).exists():
         stored = read_stored_checksums(dataset, rows["part"].filter(is_older).unique().to_pylist())
         checksums = pc.coalesce(checksums, stored["source"].take(pc.index_in(rows["clip_id"], stored["clip_id"])))
     marks = pa.table(
         {
-            "source": hash_sources(rows),
+            "source": rows["source"],
             "row": np.arange(len(rows)),
             "checksum": checksums,
             "video": strip_audio(checksums),
@@ -74,17 +78,37 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     counts = [("video", "count_distinct"), ("path", "count_distinct"), ("failed", "all"), ("changing", "any")]
     each = marks.group_by("source", use_threads=False).aggregate([("row", "min"), ("checksum", "max"), *counts])
     each = each.sort_by("row_min")
-    first = rows.select(_OF_SOURCE).take(each["row_min"])
+    first = rows.select([*_OF_SOURCE, "part"]).take(each["row_min"])
     originals = pc.index_in(hash_originals(first), each["source"])
+    numbers = pa.array(Numbers(revisions).of_sources(np.asarray(each["source"])))
+    orphaned = flags(pc.greater(numbers.take(originals), numbers))
+    orphaned &= flags(pc.greater(originals, np.arange(len(each))))
     return with_columns(
         first,
         source=each["source"],
         checksum=pc.coalesce(each["checksum_max"], each["checksum_max"].take(originals)),
-        mixed=pc.or_(each["changing_any"], pc.greater(each["video_count_distinct"], 1)),
+        stale=orphaned | flags(each["changing_any"]) | flags(pc.greater(each["video_count_distinct"], 1)),
         scattered=pc.greater(each["path_count_distinct"], 1),
         failed=each["failed_all"],
         older=is_older[np.asarray(each["row_min"])],
     )
+
+
+def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
+    """The rows of clips, and of errors. A source that still waits to be decided again has only its names and paths."""
+    of_verdict = ["clip_id", "duplicate_of", "outcome", "error", "file_checksum"]
+    columns = [*NAMES, *PATHS, *of_verdict]
+    blocks = [
+        rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid()))
+        for rows in read_rows(dataset, (), columns)
+    ]
+    rows = pa.concat_tables(blocks or [pa.schema(dict.fromkeys([*columns, "part"], pa.string())).empty_table()])
+    rows = with_columns(rows, source=hash_sources(rows))
+    if not (is_replaced := among(rows["clip_id"], list_replaced(revisions))).any():
+        return rows
+    current = rows.filter(~is_replaced)
+    waiting = rows.filter(~among(rows["source"], current["source"]))
+    return pa.concat_tables([current, with_columns(waiting, **dict.fromkeys(of_verdict, pa.nulls(len(waiting))))])
 
 
 def hash_originals(rows: pa.Table | pa.RecordBatch) -> pa.Array:
@@ -109,16 +133,11 @@ def look_up(table: pa.Table, sources: pa.ChunkedArray | pa.Array) -> pa.Table:
     return table.take(pc.index_in(sources, table["source"]))
 
 
+def among(values: pa.ChunkedArray | pa.Array, others: pa.ChunkedArray | pa.Array) -> Flags:
+    """Which ``values`` are among the ``others``. A null never is."""
+    return flags(pc.is_in(values, others, skip_nulls=True))
+
+
 def flags(values: pa.ChunkedArray | pa.Array) -> Flags:
     """Booleans, of which null is false."""
     return np.array(values.fill_null(False), bool)
-
-
-def with_columns(table: pa.Table, **columns: object) -> pa.Table:
-    """``table`` with these columns added or replaced."""
-    return pa.table({name: table[name] for name in table.column_names} | columns)
-
-
-def _first_of_each(rows: pa.Table) -> pa.Table:
-    sources = hash_sources(rows)
-    return with_columns(rows, source=sources).take(np.sort(np.unique(sources, return_index=True)[1]))

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from faceloom.curation._analyse.tables import PARTS
 from faceloom.shards._format.analysis import AnalysisError, list_versions, read_columns, read_record
 from faceloom.shards._format.catalogue import Catalogue, Extract
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards.dataset import DatasetRecord
 
+_TABLE = "parts"
 _FILES = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
 
 
@@ -36,9 +36,9 @@ def read_block_checksums(root: Path, part: int, ledger: str | None = None) -> pa
 
 
 def _read_files(root: Path, part: int, ledger: str | None) -> pa.Table:
-    if PARTS.name not in (record := read_record(root, part, ledger)).tables:
+    if _TABLE not in (record := read_record(root, part, ledger)).tables:
         return _FILES.empty_table()
-    rows = read_columns(root, PARTS.name, part, record, _FILES.names).to_pylist()
+    rows = read_columns(root, _TABLE, part, record, _FILES.names).to_pylist()
     return pa.Table.from_pylist(list({row["clip_id"]: row for row in rows if row["source"]}.values()), _FILES)
 
 
@@ -46,4 +46,4 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
     return _read_files(root, part, version.split()[0]) if version else _FILES.empty_table()
 
 
-FILES_EXTRACT = Extract("files", 1, _extract, partial(list_versions, PARTS.name))
+FILES_EXTRACT = Extract("files", 1, _extract, partial(list_versions, _TABLE))
