@@ -59,7 +59,7 @@ def test_a_file_that_was_taken_down_does_not_come_back_under_another_name(footag
     with pytest.raises(UserError, match=r"would come back as videos/set/anna\.mp4; give the footage as it was"):
         would_be_sampled(footage.parent, old, tmp_path / "new")
     (footage / "anna.mp4").unlink()
-    assert would_be_sampled(footage.parent, old, tmp_path / "new") == ["set/bob.mp4"]
+    assert would_be_sampled(footage.parent, old, tmp_path / "new") == ["bob.mp4"]
 
 
 def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_path, run, monkeypatch):

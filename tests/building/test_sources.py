@@ -472,3 +472,14 @@ def test_frames_are_decided_again_at_another_rate(studio):
     studio.build()
     assert [len(studio.build(settings=[f"listing.frames_fps={fps}"])) for fps in (25, 30, 30)] == [1, 1, 0]
     assert (studio.build(), len(studio.rows())) == ([], 4)
+
+
+def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    studio.failing = {("b.mp4", 0)}
+    studio.build()
+    command = "curate", "--manifest", studio.out / "manifest.parquet", "--out", tmp_path / "curated"
+    for flags, decided in (([], ABC), (["--retry-failed", "--plan"], []), (["--retry-failed"], ["b.mp4"]), ([], [])):
+        studio.decided = []
+        code, _, error = run(*command, *(f"--set={each}" for each in SETTINGS), *flags)
+        assert (code, studio.decided) == (0, decided), error
