@@ -6,10 +6,12 @@ from typing import BinaryIO
 import av
 
 from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.footage._damage.strays import drop_strays
 from faceloom.curation.footage.containers import _demuxed, _open_stream, _pictures, open_footage
 
 _END_S = (0.0, 15.0)
 """How long before the stated end reading begins, in turn. A seek to the very end may find no packet."""
+_TAIL_BYTES = 250_000  # as many as FFmpeg has read to state a duration
 FAULTS = (av.FFmpegError, OSError, ValueError, OverflowError)
 """What a bad file raises."""
 
@@ -58,6 +60,10 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
             return cut_short_s
         if max(stated_s, (last.timestamp - start) * tick_s) < trusted_below_s:
             return stated_s
+    if container.format.name == "mpegts":  # its stated end comes from a single packet, whose time may be scrambled
+        container.seek(max(0, container.size - _TAIL_BYTES), unsupported_byte_offset=True)
+        if (end_s := _end_s(container, stream, start)) is not None:
+            return end_s
     for before_s in _END_S:
         if stated_s > 0:
             container.seek(start + round(max(0.0, stated_s - before_s) / tick_s), stream=stream)
@@ -69,7 +75,8 @@ def _length_s(container: av.container.InputContainer, trusted_below_s: float) ->
 def _end_s(container: av.container.InputContainer, stream: av.VideoStream, start: int) -> float | None:
     """When the last of the packets that follow ends. A raw stream has no times, so its frames are counted."""
     end, frames = None, 0
-    for packet in _demuxed(container, stream):
+    packets = _demuxed(container, stream)
+    for packet in drop_strays(packets) if container.format.name == "mpegts" else packets:
         if packet.size and not packet.is_discard:
             frames += 1
             if (tick := packet.dts if packet.pts is None else packet.pts) is not None:

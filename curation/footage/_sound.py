@@ -9,7 +9,7 @@ import numpy as np
 
 from faceloom.curation.footage._mixing import in_phase, mono, unclipped
 from faceloom.curation.footage._timeline import SECOND, Recording
-from faceloom.curation.footage.containers import _forgives, _is_broadcast, _recorded
+from faceloom.curation.footage.containers import _forgives, _is_broadcast, _is_salvaged, _recorded
 
 # A frame that starts this far from the end of the one before was recorded after a pause. Smaller differences are rounding,
 # jitter and the resampler's delay, unless half as much stays for some frames.
@@ -17,6 +17,7 @@ _GAP_S, _LASTING = 0.05, 8
 _CHANGED_DRIFT_S = 0.005  # instead of that half after a change of format, where FFmpeg's first times are guesses
 _SETTLING_S = 0.5  # decoders need some time before their output is right
 _PRIMING = SECOND // 20  # what encoders put in front of a recording
+_ROUNDING = SECOND // 2000
 _MIXED_S = 30  # of sound are held and mixed alike
 _SILENT_BLOCK = 48_000  # samples
 
@@ -131,6 +132,7 @@ def _frames(
     decoder, broadcast = track.codec_context, _is_broadcast(container)
     heard: av.AudioFrame | None = None
     damage: av.FFmpegError | None = None
+    due = np.nan
     for recording, packet in _recorded(container, track, joined):
         # A recording's sound may last longer than its pictures. The rest would be heard with those of another.
         begin = max(recording.start - _PRIMING, early_s * SECOND)
@@ -138,12 +140,15 @@ def _frames(
             if joined and packet.pts is not None and not begin - (packet.duration or 0) <= packet.pts < recording.stop:
                 continue
             decoder = _decoder_for(packet, decoder)
+            start, duration = np.nan if packet.pts is None else packet.pts, packet.duration or np.nan
+            if heard and abs(start - due - duration) < _ROUNDING and _is_salvaged(container):  # one frame is lost
+                yield recording, _make_silent(heard)
+            due = start + duration
         try:
             frames = decoder.decode(packet)
         except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
             if not (broadcast or _forgives(container, error)):
                 raise
-            # A single missing frame would pass for jitter, and all behind it would come too early.
             damage, frames = error, [_make_silent(heard)] if heard and _forgives(container, error) else []
         heard = frames[-1] if frames else heard
         yield from ((recording, frame) for frame in frames)
@@ -152,7 +157,7 @@ def _frames(
 
 
 def _make_silent(like: av.AudioFrame) -> av.AudioFrame:
-    """A frame of the same form and length, without a time."""
+    """A frame of the same form and length, without a time. One missing frame would pass for jitter, and move all behind it."""
     frame = av.AudioFrame(like.format.name, like.layout, like.samples)
     frame.sample_rate = like.sample_rate
     for plane in frame.planes:

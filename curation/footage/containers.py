@@ -17,6 +17,7 @@ from typing import Any, BinaryIO
 
 import av
 
+from faceloom.curation.footage._damage.strays import drop_strays
 from faceloom.curation.footage._timeline import Jumps, Recording, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
 
@@ -166,9 +167,13 @@ class _Decoding:
         yield from self._decoder.decode(packet)
 
 
+def _is_salvaged(container: av.container.InputContainer) -> bool:
+    return _SALVAGING.keys() <= container.options.keys()
+
+
 def _forgives(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
     """Whether reading goes on: the file was opened to be salvaged, and neither memory nor the disk has failed."""
-    return _SALVAGING.keys() <= container.options.keys() and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
+    return _is_salvaged(container) and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
 
 
 def _decoder(stream: av.VideoStream) -> av.VideoCodecContext:
@@ -206,7 +211,8 @@ def _recorded(
     for packet in _demuxed(container, stream):
         if broadcast and not recordings and (joined or jumps(packet)):
             status = Path(container.name).stat()
-            recordings = _recordings(container.name, status.st_size, status.st_mtime_ns).get(stream.index, [recording])
+            found = _recordings(container.name, _is_salvaged(container), status.st_size, status.st_mtime_ns)
+            recordings = found.get(stream.index, [recording])
         if recordings and packet.pos is not None:
             recording = recordings[bisect_right(recordings, packet.pos, key=lambda each: each.position) - 1]
         if recording.shift:
@@ -216,13 +222,18 @@ def _recorded(
 
 
 @lru_cache(maxsize=4)
-def _recordings(path: str, *_version: int) -> dict[int, list[Recording]]:
-    with open_footage(path, salvage=True) as container:
+def _recordings(path: str, salvage: bool, *_version: int) -> dict[int, list[Recording]]:
+    with open_footage(path, salvage=salvage) as container:
         leading = _pictures(container) or container.streams.audio[0]
         return find_recordings(_demuxed(container, leading, *container.streams.audio), leading.index)
 
 
 def _demuxed(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
+    packets = _read_packets(container, *streams)
+    return drop_strays(packets) if container.format.name == "mpegts" and _is_salvaged(container) else packets
+
+
+def _read_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
     """If a broadcast adds another stream midway, PyAV raises an IndexError after the last packet (seen with 18.1)."""
     try:
         yield from container.demux(*streams)

@@ -7,10 +7,10 @@ FFmpeg's idet and fieldmatch judge frame by frame. Here a whole stretch is judge
 or whose combs compression has blurred, keeps its cadence.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from math import comb
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import av
 import numpy as np
@@ -38,6 +38,10 @@ _MOST_GAP = 0.02
 """Fields that are further apart are not of one picture, or an encoder has mixed them. Weaving them would leave combs."""
 _NEAR, _LEAST_REPEATS = 15, 3  # frames
 
+_TOOTH = 12.0  # levels of 255
+_FEW_TEETH, _TEETH_ODDS, _TEETH_NEAR = 3, 4, 60
+"""What one step counts at most, how much more a tooth counts against, and within how many frames."""
+
 _KINDS, _THEN = np.array([*".t..rt."]), np.array([0, 1, 3, 4, 5, 6, 2])
 """The kinds of frames: progressive, interlaced, and the five of telecine. And which kind follows each."""
 _REPEATS_FIRST, _REPEATS_SECOND = 4, 6  # the kinds that have a field of the frame before
@@ -47,9 +51,10 @@ class Step(NamedTuple):
     """How a frame follows the one before. ``weight`` says how much moves, from 0 to 1.
 
     ``lead`` is how far the bottom field is ahead of the top field, as a share of the motion. ``lead_before`` is the same
-    in the frame before.
+    in the frame before. ``teeth`` is the result of :func:`_vote_teeth`.
     """
 
+    teeth: np.ndarray = np.zeros((2, 2))
     weight: float = 0.0
     lead: float = 0.0
     lead_before: float = 0.0
@@ -65,7 +70,8 @@ def split_fields(frame: av.VideoFrame) -> np.ndarray:
     ):
         frame = frame.reformat(format="gray16le", threads=1)
     bits, bands = frame.format.components[0].bits, frame.height // _ROWS
-    luma = np.frombuffer(frame.planes[0], np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
+    plane: Any = frame.planes[0]  # a buffer, which its annotation does not say
+    luma = np.frombuffer(plane, np.uint8 if bits == 8 else np.uint16).reshape(frame.height, -1)
     luma = luma[: bands * _ROWS, : frame.width : max(1, frame.width // _COLUMNS)]
     # These sums are exact, so every machine gets the same.
     sums = _TAPS / 2 ** (bits - 8) @ luma.astype(np.float32).reshape(bands, _ROWS, luma.shape[1])
@@ -82,6 +88,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
         return Step()
     change = now[:2] - before[:2]
     both, motion = change[0] + change[1], np.abs(change).max(axis=0)
+    teeth = _vote_teeth(before[2], now[2], both)
     # Fields that differ by more than the motion explains show stripes.
     stripes = np.maximum(np.abs(now[2]), np.abs(before[2]))
     cells = np.flatnonzero((np.abs(both) > 2 * _MOVING) & (stripes < _STRIPED * motion))
@@ -89,7 +96,7 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     # Only what brightening and darkening cells agree on counts, in even and in odd rows. Fine patterns make them disagree.
     groups = 2 * (cells // now.shape[2] % 2) + (sign > 0)
     if not (fewest := np.bincount(groups, minlength=4).min()):
-        return Step()
+        return Step(teeth)
     total = np.bincount(groups, motion)
 
     def vote(lead: np.ndarray) -> np.ndarray:
@@ -100,7 +107,20 @@ def measure_step(before: np.ndarray, now: np.ndarray) -> Step:
     votes = np.array([vote(sign * each[2].take(cells)) for each in (now, before)])
     # Behind blinds, one field changes more than the other. That gives two leads which cancel out.
     leads = np.minimum(votes, votes.sum(axis=0)).min(axis=2).clip(0) @ [1, -1]
-    return Step(min(1.0, fewest / _ENOUGH_CELLS), *leads.tolist())
+    return Step(teeth, min(1.0, fewest / _ENOUGH_CELLS), *leads.tolist())
+
+
+def _vote_teeth(before: np.ndarray, now: np.ndarray, change: np.ndarray) -> np.ndarray:
+    """How much the strong zigzags that come, and that go, speak for top and for bottom field first: ``[2, 2]``.
+
+    On a calm face, compression leaves only these few cells of a comb. They are too few for a lead.
+    """
+    counts = np.zeros((2, 2))
+    for row, (own, other) in enumerate([(now, before), (before, now)]):
+        cells = np.abs(own) > np.maximum(_TOOTH, _STRIPED * np.abs(other))
+        leads = np.sign(own[cells]) * change[cells]
+        counts[row] = np.sum(leads > 2 * _MOVING), np.sum(leads < -2 * _MOVING)
+    return (counts - _TEETH_ODDS * counts[:, ::-1]).clip(-_TEETH_ODDS * _FEW_TEETH, _FEW_TEETH)
 
 
 def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
@@ -113,26 +133,28 @@ def _measure_gap(before: np.ndarray, now: np.ndarray) -> float:
     return float(max((changes[1] * np.sign(whole)).sum() / np.abs(whole).sum(), 3 * sizes[1] / sizes.sum() - 0.7))
 
 
-def is_suspect(steps: Iterable[Step]) -> bool:
+def is_suspect(steps: Sequence[Step]) -> bool:
     """Whether these few steps give reason to look at all frames."""
-    return abs(sum(step.weight * (step.lead + step.lead_before) for step in steps)) > _CLEAR_LEAD
+    lead = sum(step.weight * (step.lead + step.lead_before) for step in steps)
+    return bool(abs(lead) > _CLEAR_LEAD or np.max(sum(step.teeth.sum(axis=0) for step in steps)) > 1.5 * _FEW_TEETH)
 
 
 def find_letters(frames: Iterable[tuple[int, av.VideoFrame]], span: range) -> str:
     """The letters of a :class:`Combing` for ``span``, of which the numbered ``frames`` could be decoded."""
     steps, flagged = np.zeros((len(span), 5)), np.zeros(len(span), bool)
-    before = np.empty(0)
+    teeth, before = np.zeros((len(span), 2, 2)), np.empty(0)
     for index, frame in frames:
         now = split_fields(frame)
         gaps = _measure_gap(before[:2], now[:2]), _measure_gap(before[1::-1], now[1::-1])
         if frame.height % 2:
             gaps = 1, 1  # FFmpeg cannot weave fields of two heights
-        steps[index - span.start] = *measure_step(before, now), *gaps
+        step = measure_step(before, now)
+        teeth[index - span.start], steps[index - span.start] = step.teeth, (*step[1:], *gaps)
         flagged[index - span.start], before = frame.interlaced_frame, now
-    return _choose_letters(steps, flagged)
+    return _choose_letters(steps, teeth, flagged)
 
 
-def _choose_letters(steps: np.ndarray, flagged: np.ndarray) -> str:
+def _choose_letters(steps: np.ndarray, teeth: np.ndarray, flagged: np.ndarray) -> str:
     """The letters that explain ``steps[N, 5]`` best, with few changes of kind. So a pause changes nothing."""
     # Each of these has a column for top field first, and one for bottom field first.
     weight, lead, lead_before, gap = steps[:, :1], steps[:, 1:2] * [1, -1], steps[:, 2:3] * [1, -1], steps[:, 3:]
@@ -161,12 +183,18 @@ def _choose_letters(steps: np.ndarray, flagged: np.ndarray) -> str:
     apart = (letters == "t") * weight[:, 0] * (gap[chosen] - _MOST_GAP)
     fits = (letters == "t") & (_KINDS[kinds] == "t") & (apart < 2 * _CLEAR_LEAD) & (_sum_near(apart) < -_MOST_GAP / 2)
     letters[1:][fits[1:]] = "T"
+    # Where no stretch was found, teeth that keep to one order of fields cost the frames around them.
+    for order in 0, 1:
+        come, go = teeth[..., order].T
+        is_sure = np.minimum(_sum_near(come, _TEETH_NEAR), _sum_near(go, _TEETH_NEAR)) > 2 * _FEW_TEETH
+        toothed = is_sure & (_sum_near(kinds, 3) == 0) & (_sum_near(np.maximum(come, go) > 0, 3) > 0)
+        letters[toothed], orders[toothed] = "t", order
     letters[(letters == ".") & flagged] = "k"
     return "".join(np.where(orders, [*"".join(letters).replace("t", "b").replace("T", "B")], letters))
 
 
-def _sum_near(values: np.ndarray) -> np.ndarray:
-    return np.convolve(values, np.ones(2 * _NEAR + 1))[_NEAR:-_NEAR]
+def _sum_near(values: np.ndarray, near: int = _NEAR) -> np.ndarray:
+    return np.convolve(values, np.ones(2 * near + 1))[near:-near]
 
 
 def _accumulate(costs: np.ndarray, usual: np.ndarray) -> np.ndarray:

@@ -59,6 +59,8 @@ class PacketWatch:
         self._positions.append(packet.pos or 0)
         if packet.is_corrupt:
             self._flagged.append(number)
+        if packet.opaque:  # see drop_strays
+            self._broken.add(number)
         if self._has_complained():
             self._broken.add(number - 1)
         if self._astray is None and self._sizes.get(packet.dts or 0, packet.size) != packet.size:

@@ -100,6 +100,15 @@ def test_a_mouth_that_moves_now_and_then_is_enough(tmp_path, man):
     assert found(write(tmp_path, weave(still, pair_fields("interlaced", 120))))._combing.letters[20:40] == "t" * 20
 
 
+@pytest.mark.parametrize("bottom_first", [False, True])
+def test_combs_that_are_left_only_on_an_opening_mouth_are_removed(tmp_path, man, bottom_first):
+    still = np.repeat(man[:1], 120, axis=0)
+    for opens in 19, 51, 83:
+        still[opens : opens + 13, 72:90, 76:96] //= 3
+    woven = weave(still, pair_fields("interlaced", 120), bottom_first)
+    assert combs(read(found(write(tmp_path, woven))), still[::2]) < combs(np.stack(woven), still[::2]) / 3
+
+
 def test_progressive_pictures_that_are_flagged_stay(tmp_path, man):
     path = write(tmp_path, man[:60], **FLAGGED)
     with av.open(path) as container:

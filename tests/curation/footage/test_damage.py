@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation.footage._hearing import Hearing, heard
+from faceloom.curation.footage._length import length_s
 from faceloom.curation.footage.video import TruncatedVideoError, probe
 from tests.damage import CLICKS_S, FPS, FRAMES, GROUP, RATE, damage_at_random, list_packets, play, salvage, write_film
 
@@ -39,6 +40,12 @@ def zero(whole, *places):
     for at, size in places:
         data[at : at + size] = bytes(size)
     return save(whole, data)
+
+
+
+def find_clicks(probed):
+    sound = heard(probed, Hearing(), probed.pts_s[0], 4, RATE)[0]
+    return [sound[round((time_s - 0.2) * RATE) :][: RATE // 2].argmax() / RATE for time_s in CLICKS_S[2:]]
 
 
 def check(whole, path, least, pieces=1):
@@ -154,10 +161,38 @@ def test_audio_stays_in_sync_behind_damage(film, suffix, size):
     whole = film(suffix)
     packets = list_packets(whole, "audio")
     path = zero(whole, (packets[len(packets) // 5][0] + {"mp4": 0, "mkv": 4, "ts": 400}[suffix], size))
-
-    def find_clicks(probed):
-        sound = heard(probed, Hearing(), probed.pts_s[0], 4, RATE)[0]
-        return [sound[round((time_s - 0.2) * RATE) :][: RATE // 2].argmax() / RATE for time_s in CLICKS_S[2:]]
-
     assert find_clicks(probe(str(path), salvage=True)) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)
     assert av.logging.get_level() is None
+
+
+@pytest.mark.parametrize("bit", [(0, 4), (1, 0x55), (2, 0x10)], ids=["hours", "an hour", "seconds"])
+@pytest.mark.parametrize(
+    ("kind", "number", "fields"),
+    [
+        ("video", 37, [9]),
+        ("video", 37, [14]),
+        ("video", 37, [9, 14]),
+        ("video", 45, [9, 14]),
+        ("video", -3, [9]),
+        ("video", -1, [9]),
+        ("audio", 4, [9]),
+    ],
+)
+def test_a_scrambled_time_moves_neither_the_end_nor_the_audio(film, kind, number, fields, bit):
+    whole = film("ts")
+    data = bytearray(whole.read_bytes())
+    header = data.index(b"\0\0\1" + (b"\xe0" if kind == "video" else b"\xc0"), list_packets(whole, kind)[number][0])
+    for field in fields:  # the time of presentation, and of decoding
+        data[header + field + bit[0]] ^= bit[1]
+    path = save(whole, data)
+    check(whole, path, FRAMES - 2 * GROUP, pieces=2)
+    probed = probe(str(path), salvage=True)
+    assert [probed.duration_s, length_s(str(path))] == pytest.approx([4, 4], abs=0.25)
+    assert find_clicks(probed) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)
+
+
+def test_one_lost_frame_of_audio_moves_nothing(film):
+    whole = film("ts")
+    at = whole.read_bytes().index(b"\xff\xf1", list_packets(whole, "audio")[3][0] + 188)  # its sync word
+    probed = probe(str(zero(whole, (at, 2))), salvage=True)
+    assert find_clicks(probed) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)

@@ -7,6 +7,7 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.curation._analyse.store import Store
+from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
@@ -15,6 +16,8 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage import containers, video
 from faceloom.curation.manifest.clips import Clip
 from faceloom.weights.models import model_path
+from tests import videos
+from tests.combs import pair_fields, weave
 from tests.damage import FRAMES, list_packets, play, write_film
 
 CONFIG = configs.load(
@@ -92,3 +95,15 @@ def test_the_pieces_of_a_cut_off_file_account_for_its_missing_tail(decide, whole
     assert [each.rule for each in alone.stretches] == ["shot_too_short", "damaged"]
     with pytest.raises(video.SpanError):
         decide(replace(clip, t0_s=5))
+
+
+def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
+    whole = videos.write(tmp_path / "whole.mp4", weave(man, pair_fields("telecine", 80)), rate=25, gop=12)
+    data, (at, size, _) = bytearray(whole.read_bytes()), list_packets(whole)[48]
+    data[at + size // 2 : at + size // 2 + 3] = b"\0\0\2"
+    clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(salvage=True, decomb=True)})
+    fresh, analysis = decide(clip, config)
+    assert len(list_damaged(fresh.stretches)) == 1
+    parts = Store(clip.clip_id, "bytes", analysis).earlier(PARTS)
+    assert [part.statistics["combed_share"] > 0.3 for _, part in parts if not part.statistics["damaged"]] == [True] * 2
+    assert decide(clip, config, analysis)[1] == analysis
