@@ -5,7 +5,8 @@
 
 The first form examines every frame, and names the files in which it would change any. The second interlaces, shifts and
 telecines the first 100 frames of each file, at most 720 px high, and compresses them as progressive H.264. It counts the
-combed frames that are repaired, and the repeats of telecine that are found.
+combed frames that are repaired, and the repeats of telecine that are found. To compare, it counts the combed frames
+that FFmpeg's idet calls interlaced.
 """
 
 import argparse
@@ -13,10 +14,12 @@ from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import av
 import cv2
 import numpy as np
 
 from faceloom.curation._analyse.combs import decombed
+from faceloom.curation.footage.fields import _finished, _graph
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, probe
 from tests.combs import find_parts, pair_fields, weave
 from tests.videos import write
@@ -24,6 +27,17 @@ from tests.videos import write
 
 def _letters(probed: Probe) -> str:
     return probed._combing.letters if probed._combing else "." * len(probed.pts_s)
+
+
+def ask_idet(path: Path) -> np.ndarray:
+    """Whether idet calls each frame interlaced, judged by itself."""
+    with av.open(str(path)) as container:
+        frames = [*container.decode(video=0)]
+    graph = _graph(frames[0], "idet")
+    for frame in frames:
+        graph.push(frame)
+    graph.push(None)
+    return np.isin([each.metadata["lavfi.idet.single.current_frame"] for each in _finished(graph)], ["tff", "bff"])
 
 
 def count_changes(probed: Probe) -> Counter[str]:
@@ -43,8 +57,14 @@ def count_hits(probed: Probe, crf: int, bottom_first: bool) -> Counter[str]:
             woven = weave(pictures, pairs, bottom_first)
             path = write(Path(folder, "x.mp4"), woven, rate=30, gop=250, options={"crf": str(crf), "threads": "1"})
             letters = np.array([*_letters(find_parts(path)[0].probed)])
+            by_idet = ask_idet(path)
         combed, repeats = pairs[:, 0] != pairs[:, 1], np.diff(pairs[:, 0], prepend=-1) == 0
-        marks = {kind: combed, f"{kind} found": combed & (letters != "."), "repeats": repeats}
+        marks = {
+            kind: combed,
+            f"{kind} found": combed & (letters != "."),
+            f"{kind} by idet": combed & by_idet,
+            "repeats": repeats,
+        }
         marks |= {"repeats found": repeats & (letters == "r"), "false repeats": ~repeats & (letters == "r")}
         counts.update({name: int(marked.sum()) for name, marked in marks.items()})
     return counts

@@ -32,7 +32,9 @@ def encode(source: str, codec: str, folder: str) -> list[Path]:
         video, audio = out.add_stream(codec, like.guessed_rate, settings), out.add_stream("aac", 48_000)
         assert isinstance(video, av.VideoStream)
         video.width, video.height = like.width * HEIGHT // like.height // 2 * 2, HEIGHT
-        for packet in takewhile(lambda _: video.frames < SECONDS * (like.guessed_rate or 25), given.demux(video=0, audio=0)):
+        for packet in takewhile(
+            lambda _: video.frames < SECONDS * (like.guessed_rate or 25), given.demux(video=0, audio=0)
+        ):
             for frame in packet.decode():
                 if isinstance(frame, av.VideoFrame):
                     frame.pict_type = av.video.frame.PictureType.NONE
@@ -51,7 +53,7 @@ def encode(source: str, codec: str, folder: str) -> list[Path]:
 
 
 def measure_offset_ms(whole: Path, path: Path, end_s: float) -> float:
-    """How far the last half second before ``end_s`` has moved in the audio, up to 250 ms. Reading begins before the damage."""
+    """How far the last half second before ``end_s`` has moved in the audio, up to 250 ms. All of it is read."""
     true, found = (heard(probe(str(each), salvage=True), Hearing(), 0, end_s, RATE, 1) for each in (whole, path))
     assert true is not None
     assert found is not None
@@ -76,7 +78,10 @@ def count_outcomes(whole: Path, trials: int, rng: np.random.Generator) -> Counte
             continue
         harmed, missed = frames != [*exact.values()], not used.items() <= exact.items()
         marks = {"harmed": harmed, "reported": harmed and reported, "wrong frames used": missed}
-        marks |= {"although reported": missed and reported, "audio moved": measure_offset_ms(whole, path, max(used)) > 2}
+        marks |= {
+            "although reported": missed and reported,
+            "audio moved": measure_offset_ms(whole, path, max(used)) > 2,
+        }
         counts.update({name: int(mark) for name, mark in marks.items()})
     return counts
 

@@ -157,7 +157,7 @@ def _frames(
 
 
 def _make_silent(like: av.AudioFrame) -> av.AudioFrame:
-    """A frame of the same form and length, without a time. One missing frame would pass for jitter, and move all behind it."""
+    """A frame of the same form and length, without a time. One missing frame would pass for jitter, and move the rest."""
     frame = av.AudioFrame(like.format.name, like.layout, like.samples)
     frame.sample_rate = like.sample_rate
     for plane in frame.planes:

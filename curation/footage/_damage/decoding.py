@@ -4,7 +4,7 @@ import re
 from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import suppress
-from itertools import chain, islice, takewhile
+from itertools import chain, filterfalse, islice, takewhile
 from typing import Any
 
 import av
@@ -68,7 +68,16 @@ class Inspection:
         """Decode the rest. Returns all damaged times of the file that are known then."""
         self._is_lent = True
         deque(self._frames, maxlen=0)
-        return self._packets.find_spans(self._broken, self._false_keys)
+        return self._packets.find_spans(filterfalse(self._is_orphan, self._broken), self._false_keys)
+
+    def _is_orphan(self, number: int) -> bool:
+        """Whether an HEVC frame is shown before its key frame, behind a damaged group. It spoils no later frame."""
+        known = self._packets
+        keys = np.flatnonzero(known.keys[:number])
+        if self._probed.codec != "hevc" or len(keys) < 2 or known.times_s[number] >= known.times_s[keys[-1]]:
+            return False
+        trailing = (each for each in range(keys[-2], keys[-1]) if known.times_s[each] >= known.times_s[keys[-2]])
+        return any(each in self._broken or each in known.broken for each in trailing)
 
     def _decode(self) -> Iterator[av.VideoFrame]:
         probed = self._probed

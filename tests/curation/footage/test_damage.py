@@ -42,7 +42,6 @@ def zero(whole, *places):
     return save(whole, data)
 
 
-
 def find_clicks(probed):
     sound = heard(probed, Hearing(), probed.pts_s[0], 4, RATE)[0]
     return [sound[round((time_s - 0.2) * RATE) :][: RATE // 2].argmax() / RATE for time_s in CLICKS_S[2:]]
@@ -76,6 +75,14 @@ def test_damage_at_the_very_start_and_further_on_moves_no_time(film, suffix):
     path = zero(whole, (packets[0][0] + (0 if suffix == "mp4" else 1500), 400), (packets[52][0], 400))
     first, *_ = check(whole, path, FRAMES - 3 * GROUP)
     assert first[0] == probe(str(whole)).pts_s[0]
+
+
+def test_damage_in_an_open_group_ends_at_the_next_key_frame(film):
+    whole = film("mp4", "libx265")
+    packets = list_packets(whole)
+    key = [number for number, each in enumerate(packets) if each[2]][3]
+    ((_, stop_s),) = check(whole, zero(whole, (packets[key + 4][0], 400)), FRAMES - 2 * GROUP)
+    assert stop_s == pytest.approx(4 * GROUP / FPS)
 
 
 def test_zeros_inside_a_frame_are_found_without_a_report(film):
