@@ -198,8 +198,8 @@ def test_a_scrambled_time_moves_neither_the_end_nor_the_audio(film, kind, number
     assert find_clicks(probed) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)
 
 
-def test_one_lost_frame_of_audio_moves_nothing(film):
-    whole = film("ts")
-    at = whole.read_bytes().index(b"\xff\xf1", list_packets(whole, "audio")[3][0] + 188)  # its sync word
-    probed = probe(str(zero(whole, (at, 2))), salvage=True)
+def test_one_lost_frame_of_audio_moves_nothing(tmp_path):
+    whole = write_film(tmp_path / "whole.ts", "libx264", options={"pes_payload_size": "0"})
+    data, at = whole.read_bytes(), list_packets(whole, "audio")[40][0]
+    probed = probe(str(save(whole, data[:at] + data[at + 188 :])), salvage=True)
     assert find_clicks(probed) == pytest.approx(find_clicks(probe(str(whole))), abs=0.002)
