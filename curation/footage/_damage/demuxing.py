@@ -137,7 +137,7 @@ class PacketWatch:
                 is_unbroken = (np.diff(before) & 15 == 1).all() and not has_errors
                 is_gapless = np.all(abs(packets.before_gaps - number) > USUALLY_REORDERED)
                 # A frame may just fill its last packet, a counter may start above 0, and the rate may change.
-                return bool(is_unbroken and np.count_nonzero([is_padded, not np.any(after & 15), is_gapless]) >= 2)
+                return bool(is_unbroken and sum(map(bool, [is_padded, not np.any(after & 15), is_gapless])) >= 2)
         return False
 
     def _ends_whole(self) -> bool:
