@@ -182,7 +182,7 @@ def test_a_picture_larger_than_any_footage_is_refused_before_it_is_decoded(tmp_p
     assert path.stat().st_size < 100_000
     with pytest.raises(VideoError):
         probe(str(path))
-    monkeypatch.setattr(video, "open_footage", lambda path, decode: av.open(path))
+    monkeypatch.setattr(video, "open_footage", lambda path, **_: av.open(path))
     monkeypatch.setattr("faceloom.curation.footage.containers.DECODER_OPTIONS", {})
     with pytest.raises(OversizedVideoError):  # decoded, and only then refused
         probe(str(path))

@@ -37,11 +37,11 @@ def test_a_limit_for_what_was_not_measured_is_refused_with_the_remedy() -> None:
 def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
-    def prepare(config: CurationConfig, *_: object) -> None:
+    def prepare(config: CurationConfig, *_: object, **__: object) -> None:
         asked.append(config.sound.fix_sync)
         raise UserError("that is all")
 
-    monkeypatch.setattr(preflight, "prepare", prepare)
+    monkeypatch.setattr(preflight, "_prepare", prepare)
     for option in ([], ["--fix-sync"]):
         run("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "dataset", *option)
     assert asked == [False, True]
