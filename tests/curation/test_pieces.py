@@ -116,11 +116,12 @@ def test_what_is_short_broken_too_long_or_a_copy_stays_one_clip(footage):
     assert sorted(footage.read) == ["50000", "80", "broken"]
 
 
-def test_a_clip_past_the_longest_fails_before_a_frame_is_read(monkeypatch):
+def test_a_clip_past_the_longest_fails_before_a_frame_is_read(monkeypatch, tmp_path):
+    (tmp_path / "a.mp4").touch()
     monkeypatch.setattr(fetch, "probe", lambda _, salvage: probed(np.arange(13 * 3600.0)))
     worker = object.__new__(workers.FaceWork)
     worker._config = SETTINGS
-    ((decision, _),) = worker.decide(Clip("test", "a", "a.mp4"))
+    ((decision, _),) = worker.decide(Clip("test", "a", str(tmp_path / "a.mp4")))
     assert decision.outcome.error == "OversizedVideoError"
     assert "lasts 13.0 hours, but at most 12" in decision.outcome.message
 
