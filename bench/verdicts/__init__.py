@@ -1,0 +1,1 @@
+"""Judges a build against labels of real footage."""

@@ -1,0 +1,75 @@
+"""The verdicts of a build, and of a script that cuts PySceneDetect's shots into fixed pieces."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+
+from bench.verdicts.scoring import Delivered, Lost, Verdicts
+from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.tables import PARTS
+from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._reselect.block import _CLIP, COLUMNS, _canonical
+from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.manifest.clips import Clip
+from faceloom.shards._format.analysis import BlockAnalysis, Tables
+from faceloom.shards._format.places import fragments
+from faceloom.shards._format.replaced import read_replaced
+from faceloom.shards._format.sources import Moves
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.index import read_field, read_index
+from faceloom.shards.schema import decode_field
+
+_PIECE_S = 49 / 16  # Wan's shortest usual clip
+
+
+def read_build(dataset: Path) -> dict[Path, Verdicts]:
+    """By source file. No video is decoded: the cuts are found again in the stored analysis, by today's code."""
+    config = recorded_config(DatasetRecord.load_complete(dataset).config)
+    found, replaced, moves = defaultdict[Path, Verdicts](Verdicts), read_replaced(dataset), Moves(dataset)
+    for part, rows in fragments(dataset, COLUMNS):
+        index, analysis = read_index(index_path(dataset, part)), BlockAnalysis(dataset, part)
+        for row in moves.follow(replaced.without(rows)).to_pylist():
+            if row["of_clip"] or row["duplicate_of"]:
+                continue
+            verdicts, clip = found[Path(row["path"])], Clip(**{name: row[name] for name in _CLIP if name in row})
+            verdicts.cuts_s += _find_cuts_s(clip, analysis.of_clip(row["clip_id"]), config)
+            for each in row["stretches"] or ():
+                span = each["t0_s"], each["t1_s"]
+                if each["outcome"] == "kept":
+                    meta = read_field(tar_path(dataset, part), index.entry(each["sample"], "meta.json"))
+                    verdicts.clips.append(Delivered(*span, _read_crop(decode_field("meta.json", meta))))
+                else:
+                    verdicts.lost.append(Lost(*span, each["rule"], each["outcome"] == "rejected"))
+    return found
+
+
+def _read_crop(meta: dict) -> tuple[float, float, float, float]:
+    """The crop of the exported clip, if there is one."""
+    whole = meta.get("longer", meta)
+    (x, y, w, h), (width, height) = whole.get("framed", whole)["crop_xywh"], meta["source_wh"]
+    return x / width, y / height, (x + w) / width, (y + h) / height
+
+
+def _find_cuts_s(clip: Clip, tables: Tables, config: CurationConfig) -> Iterator[float]:
+    """The starts of shots, and the places where the largest face's track begins again."""
+    for source, part in results_in(tables, PARTS):
+        store = Store(clip.clip_id, source, tables, footage=False)
+        shots = ClipPipeline(clip, _canonical(), config, StepClock(), store)._analyst(part).by_shot()
+        for number, shot in enumerate(shots):
+            if number:
+                yield min(lane.time_s(0) for lane in shot.lanes)
+            if followed := [lane for lane in shot.lanes if lane.followed is not None]:
+                lane = max(followed, key=lambda each: each.statistics["face_height_px"])
+                yield from map(lane.time_s, 1 + np.flatnonzero(lane.followed.track.starts[1:]))
+
+
+def cut_by_scenes(path: Path) -> Verdicts:
+    """Uncropped pieces of 49 frames at 16 fps. It decodes the video."""
+    from scenedetect import ContentDetector, detect
+
+    shots = [(start.seconds, end.seconds) for start, end in detect(str(path), ContentDetector(), start_in_scene=True)]
+    pieces = [Delivered(at, at + _PIECE_S) for start, end in shots for at in np.arange(start, end - _PIECE_S, _PIECE_S)]
+    return Verdicts(pieces, [], [start for start, _ in shots[1:]])
