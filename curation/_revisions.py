@@ -24,6 +24,7 @@ from faceloom.curation.manifest.clips import _IDENTITY, SCHEMA, Clip, Manifest, 
 from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.sources import hash_sources
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision, ledger_path
 from faceloom.storage.transfers import current
@@ -50,11 +51,6 @@ def recover_revisions(out: Path) -> tuple[_Revision, ...]:
         _make_revision(out, (), number, {source for source, last in latest.items() if last == number}, ())
         for number in range(1, max(latest.values(), default=0) + 1)
     )
-
-
-def list_replaced(revisions: Sequence[_Revision]) -> pa.Array:
-    """The ids of the rows that no longer count."""
-    return pa.array([row for each in revisions for row in each.replaced], pa.string())
 
 
 def read_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
@@ -101,6 +97,11 @@ def _owners(rows: pa.Table) -> pa.ChunkedArray:
     return pc.coalesce(rows["of_clip"], rows["clip_id"])
 
 
+def hash_listed(manifest: Manifest, limit: int | None = None) -> Hashes:
+    """The source of each of the first ``limit`` clips."""
+    return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(limit, ["dataset", "source_key"])])
+
+
 def find_failed(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
     """The clips and pieces of ``out`` that have a failed row, and that a run of ``manifest`` could decide again."""
     failed, taken_down = defaultdict[int, set[Clip]](set), kept_out(out)
@@ -110,7 +111,7 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
         for source, row in zip(hash_sources(own).tolist(), own.to_pylist(), strict=True):
             if not taken_down.may_show(row):
                 failed[source].add(Clip(**row))
-    sources = np.concatenate([hash_sources(rows) for _, rows in manifest._rows(limit, _NAMES[2:])])
+    sources = hash_listed(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed, np.uint64))
     listed = list(manifest._chosen(has_failed))
     sizes, found = read_stamps(clip.path for clip in listed)["size"], set[Clip]()

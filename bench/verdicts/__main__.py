@@ -7,7 +7,6 @@ Videos are matched with their labels by sha256, so they must still be there as l
 """
 
 import argparse
-import hashlib
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -20,6 +19,7 @@ from bench.verdicts.reading import cut_by_scenes, read_build
 from bench.verdicts.scoring import Score, score
 from faceloom.errors import UserError
 from faceloom.shards._format.finding import find_dataset
+from faceloom.weights.models import file_sha256
 
 _HEADINGS = (
     "",
@@ -74,11 +74,6 @@ def _print_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None
         print(*(f"| {' | '.join(row)} |" for row in (headings, ["---"] * len(headings), *rows)), sep="\n", end="\n\n")
 
 
-def _hash_file(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
-
-
 def main() -> None:
     """Print the report, and name the labelled videos that the build lacks."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -91,7 +86,7 @@ def main() -> None:
         makers, verdicts = read_makers(given.labels), read_build(find_dataset(given.build))
     except UserError as error:
         sys.exit(str(error))
-    paths, tuning, aside = {_hash_file(path): path for path in verdicts if path.is_file()}, [], []
+    paths, tuning, aside = {file_sha256(path): path for path in verdicts if path.is_file()}, [], []
     for maker in makers:
         for video in maker.videos:
             if (path := paths.get(video.sha256.lower())) is None:

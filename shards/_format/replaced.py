@@ -16,7 +16,12 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.places import SAMPLES, committed_parts, fragments, samples_in
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import DatasetRecord, _Revision
+
+
+def list_replaced(revisions: Iterable[_Revision]) -> pa.Array:
+    """The ids of the rows that no longer count."""
+    return pa.array([row for each in revisions for row in each.replaced], pa.string())
 
 
 class Replaced:
@@ -26,7 +31,7 @@ class Replaced:
         self._root, revisions = root, record.revisions if record else ()
         self._parts = {part for each in revisions for part in each.parts}
         self._numbers = pa.array([at for at, each in enumerate(revisions, 1) for _ in each.replaced], pa.int32())
-        self.ids = pa.array([clip for each in revisions for clip in each.replaced], pa.string())
+        self.ids = list_replaced(revisions)
 
     def __bool__(self) -> bool:
         return bool(len(self.ids))

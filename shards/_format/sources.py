@@ -40,6 +40,13 @@ def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:
     return hash_texts(rows["dataset"], rows["source_key"])
 
 
+def look_up_sorted(table: pa.Table, sources: NDArray[np.uint64]) -> pa.Table:
+    """The row for each of ``sources``, or nulls. ``table`` has rows, in one chunk that is sorted by ``source``."""
+    known = np.asarray(table["source"])
+    nearest = np.minimum(np.searchsorted(known, sources), len(known) - 1)
+    return table.take(pa.array(nearest, mask=known[nearest] != sources))
+
+
 def read_sources(root: Path) -> pa.Table:
     """The table of the dataset ``root``; empty without one. Raises :class:`UserError` if it cannot be read."""
     try:
@@ -64,9 +71,7 @@ class Moves:
         """``rows`` of the ledger with today's ``path`` and ``audio_path``. They need ``dataset`` and ``source_key``."""
         if not len(self._moved) or not len(rows):
             return rows
-        known, wanted = np.asarray(self._moved["source"]), hash_sources(rows)
-        nearest = np.minimum(np.searchsorted(known, wanted), len(known) - 1)
-        moved = self._moved.take(pa.array(nearest, mask=known[nearest] != wanted))
+        moved = look_up_sorted(self._moved, hash_sources(rows))
         for name in set(PATHS).intersection(rows.column_names):
             was = rows[name].cast(pa.string())
             now = pc.if_else(was.is_valid(), pc.coalesce(moved[name], was), was)

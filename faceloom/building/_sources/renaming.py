@@ -1,6 +1,7 @@
 """Gives renamed sources the names under which a dataset knows them. Ids, decisions and receipts all depend on these."""
 
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -23,7 +24,7 @@ from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.receipts import KeptOut, file_key
-from faceloom.shards._format.sources import hash_sources, hash_texts
+from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted
 
 
 def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> pa.Table:
@@ -133,12 +134,7 @@ def find_returned(
 
 def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:
     """Write the clips whose ``source`` is in ``names`` to ``path``, with the dataset and the key that it has there."""
-    names = names.sort_by("source").combine_chunks()
-    sources = np.asarray(names["source"])
-
-    def find(hashes: NDArray[np.uint64]) -> pa.Table:
-        nearest = np.minimum(np.searchsorted(sources, hashes), len(sources) - 1)
-        return names.take(pa.array(nearest, mask=sources[nearest] != hashes))
+    find = partial(look_up_sorted, names.sort_by("source").combine_chunks())
 
     def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
         own, original = find(hash_sources(rows)), find(np.asarray(hash_originals(rows).fill_null(0)))

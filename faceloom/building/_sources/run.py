@@ -23,7 +23,7 @@ from faceloom.building._sources.tables import (
     read_judged,
     stamp_paths,
 )
-from faceloom.curation._revisions import Numbers, find_failed, plan_revision, read_revisions
+from faceloom.curation._revisions import Numbers, find_failed, hash_listed, plan_revision, read_revisions
 from faceloom.curation.manifest._stamps import MISSING
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import Manifest, open_manifest
@@ -32,7 +32,7 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.receipts import KeptOut, kept_out
-from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, hash_sources, read_sources
+from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import _Revision
 
@@ -123,15 +123,11 @@ def _rename(
     if returned.any() or not listed["source"].equals(given["source"]):
         write_renamed(manifest, with_columns(listed.select(NAMES), source=given["source"]).filter(~returned), path)
         manifest, listed = open_manifest(path), listed.filter(~returned)
-        listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(_hash_clips(manifest))))
+        listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_listed(manifest))))
     judged, seen = (look_up(table, listed["source"]) for table in known[-1])
     if moved := int(flags(pc.not_equal(listed["path"], pc.coalesce(seen["path"], judged["path"]))).sum()):
         lines.append(f"recognised {counted(moved, 'moved or renamed video', grouped=True)}")
     return manifest, listed, lines
-
-
-def _hash_clips(manifest: Manifest) -> np.ndarray:
-    return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(None, NAMES)])
 
 
 def _refuse_namesakes(
@@ -155,7 +151,7 @@ def _find_barred(taken_down: KeptOut, manifest: Manifest, judged: pa.Table, chan
     barred = np.zeros(len(judged), bool)
     if changed.any() and taken_down:
         barred[changed] = [bool(row["path"]) and taken_down.may_show(row) for row in judged.filter(changed).to_pylist()]
-        sources, of_clips = np.asarray(judged["source"]), _hash_clips(manifest)
+        sources, of_clips = np.asarray(judged["source"]), hash_listed(manifest)
         barred |= np.isin(sources, of_clips[find_taken_down(manifest, np.isin(of_clips, sources[changed]), taken_down)])
     return barred
 

@@ -8,10 +8,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation._revisions import Numbers, list_replaced, read_rows
+from faceloom.curation._revisions import Numbers, read_rows
 from faceloom.curation.manifest._stamps import STAMP, read_stamps
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts
 from faceloom.shards._format.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import RECORD_NAME, _Revision
