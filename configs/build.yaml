@@ -1,4 +1,4 @@
-# The recipe of `faceloom build`: every second of every person that passes the rules. All thresholds have their defaults.
+# The recipe of `faceloom build`: every second of every person that passes the rules.
 # `faceloom settings build` prints it as a build fits it to your hardware and to --for. `faceloom curate --config build`
 # takes it as it stands, with the flow and the face tokens that a build has without a GPU.
 extends: quick
@@ -16,6 +16,10 @@ curate:
     max_passer_share: 0.02       # default none
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
+  crop:
+    search: true                 # default false; the crop that shows least of other people and of doubtful overlays
+    max_upscale: 1.5             # default 1.333; for sources just below 360p, and to leave something out
+    min_headroom: 0.0            # default 0.1; the source may lack the top of the hair
   export:
     framing: auto                # default wide
   quality:

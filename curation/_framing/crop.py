@@ -45,6 +45,9 @@ class CropConfig(Section):
     max_off_centre: float = Field(0.27, ge=0, exclude_if=lambda share: share == 0.27)
     """With the framing ``auto``: how far the face may be from the middle in 90 % of the frames, as a share of the crop's
     width."""
+    search: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """With the framing ``auto`` and ``export.sizes``: whether all scales and places are searched for the crop that shows
+    least of other people and of what may be an overlay. It never cuts the head for that."""
 
 
 @dataclass(frozen=True)

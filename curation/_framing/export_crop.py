@@ -20,6 +20,7 @@ from faceloom.curation._framing.crop import (
     outside_share,
     usual_box,
 )
+from faceloom.curation._vision.timed_boxes import around
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.shards.schema import HEIGHT, WIDTH
@@ -31,6 +32,7 @@ _FACE_SHARES = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's height as a share of the crop's, as far as the picture and the limits allow."""
 _FACE_Y = 0.42  # of the crop's height, for the centre of a large face
 _HEADROOM = 0.1  # of the crop's height, above a small head
+_CORE = (-0.15, -0.3, 0.15, 0.2)  # beyond the face, in its widths and heights
 _WHOLE = 0.98
 """Share of a face or head from which a crop counts as showing it whole."""
 
@@ -95,6 +97,13 @@ class Subject:
         head = usual_box(head_boxes(self.boxes))
         face = _within(usual_box(self.boxes), self.content)
         return Place(face, _within(head, self.content), head, middle_y(self.boxes))
+
+    @cached_property
+    def _core(self) -> Box:
+        """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and neck."""
+        usual = np.median(self.boxes, axis=0)
+        head = Box(*(usual + np.tile(usual[2:] - usual[:2], 2) * _CORE).tolist())
+        return _within(around([head, self.place.face]), self.content)
 
 
 def choose_frame(subject: Subject, config: ExportConfig, max_upscale: float, min_face_share: float) -> CropWindow:

@@ -9,7 +9,7 @@ import numpy as np
 from faceloom.curation._framing.composition import faults_of
 from faceloom.curation._framing.crop import CropConfig, CropWindow
 from faceloom.curation._framing.export_crop import Subject
-from faceloom.curation._framing.neighbours import covered, crop_apart
+from faceloom.curation._framing.neighbours import corners, covered, crop_apart
 from faceloom.landmarks.landmarker import Box, Region
 
 ASIDE: Final = ("poster", "mirror")
@@ -27,7 +27,8 @@ class Surroundings:
 
     ``aside`` has the heads of each kind in :data:`ASIDE`. ``large`` and ``small`` are the heads of neighbours, and ``bodies``
     the silhouettes of other people. ``overlays`` were laid over the picture, and ``signs`` may have been. ``passers``
-    are the ways of people who walk past. None means that they were not looked for.
+    are the ways of people who walk past. None means that they were not looked for. For a crop that is ``searched``,
+    boxes may overlap, and the likeliest signs come first.
     """
 
     aside: Mapping[str, Sequence[Box]]
@@ -37,6 +38,7 @@ class Surroundings:
     overlays: Sequence[Box] | None = None
     signs: Sequence[Box] = ()
     passers: Sequence[Box] | None = None
+    searched: bool = False
 
     def subject(self, boxes: np.ndarray, face_px: float, content: Region) -> Subject:
         """The face at ``boxes[T, 4]`` that has these surroundings. The arguments are those of :class:`Subject`."""
@@ -70,12 +72,13 @@ class Surroundings:
     def statistics(self, crop: CropWindow, subject: Subject) -> dict[str, float]:
         """How ``crop`` fits ``subject`` and the picture, and what it shows of the others."""
         heads = {**self.aside} if self.large is None else {**self.aside, "other": self.large}
+        cover = _cover_once if self.searched else covered
         return {
             "face_crop_share": subject.face_px / crop.h,
             **{f"{kind}_in_crop": max(map(crop.part_inside, each), default=0.0) for kind, each in heads.items()},
-            **({} if self.bodies is None else {"silhouette_share": covered(crop, self.bodies)}),
-            **({} if self.overlays is None else {"overlay_share": covered(crop, self.overlays)}),
-            **({} if self.passers is None else {"passer_share": covered(crop, self.passers)}),
+            **({} if self.bodies is None else {"silhouette_share": cover(crop, self.bodies)}),
+            **({} if self.overlays is None else {"overlay_share": cover(crop, self.overlays)}),
+            **({} if self.passers is None else {"passer_share": cover(crop, self.passers)}),
             "upscale": crop.upscale,
             "pad_share": crop.pad_share,
         }
@@ -83,12 +86,23 @@ class Surroundings:
     def blemishes(self, crop: CropWindow, content: Region) -> int:
         """How many of these ``crop`` shows, which no rule forbids: a sign, one in a corner, and part of somebody else."""
         shown = [_outwardness(sign, content) for sign in self.signs if crop.part_inside(sign)]
-        return bool(shown) + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
+        signs = len(shown) if self.searched else bool(shown)
+        return signs + (max(shown, default=0) >= _CORNER) + (covered(crop, self.bodies or ()) > _SLIVER)
 
     def _apart(self, subject: Subject, choose: Callable[[Subject], CropWindow], limits: CropConfig) -> CropWindow:
         if self.large is None:
             return choose(subject)
         return crop_apart(subject, self.large, self.small, choose, limits, self.bodies or ())
+
+
+def _cover_once(crop: CropWindow, boxes: Sequence[Box]) -> float:
+    """As :func:`covered`, but where boxes overlap, only one counts."""
+    if not (shown := [*filter(crop.part_inside, boxes)]):
+        return 0.0
+    x0, y0, x1, y1 = np.clip((corners(shown) - (crop.x, crop.y) * 2) / ((crop.w, crop.h) * 2), 0, 1).T
+    xs, ys = np.unique([x0, x1]), np.unique([y0, y1])
+    across, down = (x0 <= xs[:-1, None]) & (xs[1:, None] <= x1), (y0 <= ys[:-1, None]) & (ys[1:, None] <= y1)
+    return min(1.0, float(np.diff(xs) @ (across @ down.T) @ np.diff(ys)))
 
 
 def _is_worse(crop: CropWindow, other: CropWindow, subject: Subject, limits: CropConfig) -> bool:

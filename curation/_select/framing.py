@@ -1,5 +1,7 @@
 """The crop of one window, and the statistics that depend on it. With the framing ``auto``, a shot has one shape."""
 
+from collections.abc import Sequence
+
 import numpy as np
 
 from faceloom.curation._analyse.followed import FollowedClip
@@ -8,9 +10,10 @@ from faceloom.curation._framing.crop import CropWindow, choose_window_without
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
 from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import sample_crop
+from faceloom.curation._framing.search import search_crop, shows_head
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.silhouettes import between
-from faceloom.curation._vision.timed_boxes import during
+from faceloom.curation._vision.timed_boxes import TimedBox, during
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks._ranks import median
@@ -34,6 +37,8 @@ def crop_of(
 ) -> CropWindow:
     """The crop of ``subject`` in one of the sizes of ``export``, or else a sample's, whose random choices ``name`` seeds."""
     least = config.character.min_face_window_share
+    if around.searched:
+        return search_crop(subject, around, export, config.crop, least)
 
     def choose(subject: Subject) -> CropWindow:
         if export.sizes:
@@ -53,12 +58,15 @@ def _shape_of(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[i
     windows = [(first, first + length) for first in firsts.tolist() if clip.track.record.found[first:][:length].any()]
     chosen = [_framed(clip, window, config.export, config).crop.size for window in windows]
 
-    def merit(size: tuple[int, int]) -> tuple[int, int, int]:
+    def merit(size: tuple[int, int]) -> tuple[int, ...]:
         alone = config.export.model_copy(update={"sizes": (size,)})
-        tried = (_framed(clip, window, alone, config) for window in windows)
+        tried = [_framed(clip, window, alone, config) for window in windows]
         good = [each for each in tried if first_failure(each.statistics, config) is None]
         blemishes = sum(each.around.blemishes(each.crop, clip.census.content) for each in good)
-        return len(good), -blemishes, chosen.count(size)
+        if not config.crop.search:
+            return len(good), -blemishes, chosen.count(size)
+        whole = (sum(shows_head(each.crop, each.subject, config.crop) for each in some) for some in (good, tried))
+        return *whole, len(good), size in chosen, -blemishes, chosen.count(size)
 
     return max(config.export.sizes, key=merit)
 
@@ -83,7 +91,14 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: Curat
     heads = [(each.large, head) for each in clip.neighbours if (head := each.head(looks_s, *span_s))]
     large, small = ([head for size, head in heads if size is wanted] for wanted in (True, False))
     bodies = None if clip.silhouettes is None else between(clip.silhouettes, looks_s, *span_s)
-    overlays = None if clip.overlays is None else during(clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else during(clip.overlays.doubtful, *span_s)
+    searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
+    boxes_of = _list_during if searched else during
+    overlays = None if clip.overlays is None else boxes_of(clip.overlays.sure, *span_s)
+    signs = [] if clip.overlays is None else boxes_of(clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
-    return Surroundings(aside, large, small, bodies, overlays, signs, passers)
+    return Surroundings(aside, large, small, bodies, overlays, signs, passers, searched)
+
+
+def _list_during(found: Sequence[TimedBox], start_s: float, stop_s: float) -> list[Box]:
+    """As :func:`during`, but in their order and apart: one box around a caption and a logo may hold the head."""
+    return list(dict.fromkeys(each.box for each in found if each.t0_s <= stop_s and start_s <= each.t1_s))

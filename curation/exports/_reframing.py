@@ -12,6 +12,7 @@ from faceloom.curation._framing.crop import CropWindow, head_boxes
 from faceloom.curation._framing.export_crop import ExportConfig, choose_frame
 from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import corners
+from faceloom.curation._framing.search import search_crop
 from faceloom.curation._framing.surroundings import ASIDE, Surroundings
 from faceloom.curation._vision.bystanders import bystanders
 from faceloom.curation._vision.character import Cast, _linked, face_height_px
@@ -106,10 +107,14 @@ class Reframer:
             [Box(*box) for box in meta.get(f"{kind}_xyxy", ())] for kind in ("others", "overlays", "signs", "passers")
         )
         people = others.pop("person") + neighbours
-        around = Surroundings(others, people, (), _bodies(looks, cast, content), overlays, signs, passers)
+        searched = config.crop.search and self._wanted.framing == "auto"
+        around = Surroundings(others, people, (), _bodies(looks, cast, content), overlays, signs, passers, searched)
         subject = around.subject(boxes, float(np.median(face_height_px(points, *size))), content)
         limits = config.crop.max_upscale, config.character.min_face_window_share
-        crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
+        if searched:
+            crop = search_crop(subject, around, self._wanted, config.crop, config.character.min_face_window_share)
+        else:
+            crop = around.crop(subject, lambda each: choose_frame(each, self._wanted, *limits), config.crop)
         statistics = Framed(crop, subject, around, in_crop=True, composed=self._wanted.framing == "auto").statistics
         if statistics["other_in_crop"]:
             return crop, "every crop of these sizes shows a second face"
