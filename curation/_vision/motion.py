@@ -27,8 +27,11 @@ class MotionConfig(Section):
     """``any``: the head, the mouth or the expression must move. ``all``: the head must move, and also the mouth or the
     expression, as the paper literally says."""
     own: bool = Field(False, exclude_if=lambda own: not own)
-    """Whether only the person's own motion counts: not that of the camera, and not what landmarks get wrong on a small or
-    dark face whose mouth is still."""
+    """Whether only the person's own motion counts: not the camera's motion, and not the noise of the landmarks while the
+    mouth is still."""
+    measure_noise: bool = Field(False, exclude_if=lambda measure: not measure)
+    """With ``own``: whether that noise is measured. If not, it is guessed from the face's size and brightness, which asks
+    more of dark skin."""
     min_head_range_deg: float = Field(8.0, gt=0)
     """Minimum motion of the head, in degrees: the largest of the ranges of yaw, pitch and roll."""
     min_mouth_aspect_range: float = Field(0.18, gt=0)
@@ -57,6 +60,8 @@ _MOST_TILT = 3.0
 _CLEAR_PX, _CLEAR_LEVEL = 160.0, 80.0
 """The landmarks of a smaller or darker face drift, the more the less there is to see: a guard who stands still, with a face
 of 75 px, seems to turn by up to 14°. The level is that of the skin's brightest channel."""
+_NOISE_PER_CM = {"head_range_deg": 90.0, "expression_activity": 0.45}
+"""The most that noise makes of these statistics, for each cm of :func:`measure_jitter_cm`. See bench.skin."""
 _STILL_LIPS_CM = 0.4
 """Twice the noise. If the lips move more, the person is not motionless, however small."""
 _STILL_EXPRESSION = 0.022
@@ -131,22 +136,43 @@ def statistics_of_motion(
 
 
 def own_motion(statistics: Mapping[str, float], pose: np.ndarray, face_px: float, skin: np.ndarray) -> dict[str, float]:
-    """The motion ``statistics`` of ``pose[T, 4, 4]``, without what the camera and the errors of landmarks add.
+    """As :func:`keep_own_motion`, with noise that is guessed.
 
     The face is ``face_px`` high in the source, and its ``skin[T, P, 3]`` is RGB, NaN without a face.
     """
-    turn = max(map(_range, head_pose_deg(_as_seen(pose)).T[:2]))
-    tilt, error = min(statistics["roll_range_deg"], _MOST_TILT * turn), 0.0
-    if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
-        tilt *= statistics["expression_activity"] >= _STILL_EXPRESSION
+    own = _remove_camera(statistics, pose)
+    if own["lip_gap_range_cm"] < _STILL_LIPS_CM:
         light = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
         error = max(0.0, _CLEAR_PX / max(1.0, face_px * min(1.0, light / _CLEAR_LEVEL)) - 1)
-    own = {
-        **statistics,
-        "head_range_deg": max(0.0, max(turn, tilt) - error * _DEFAULTS.min_head_range_deg),
-        "expression_activity": max(0.0, statistics["expression_activity"] - error * _DEFAULTS.min_expression_activity),
-    }
+        own |= {name: max(0.0, own[name] - error * getattr(_DEFAULTS, f"min_{name}")) for name in _NOISE_PER_CM}
     return own | {"motion_score": motion_score(own)}
+
+
+def keep_own_motion(statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float) -> dict[str, float]:
+    """The motion ``statistics`` of ``pose[T, 4, 4]``, without the camera's motion. What noise alone explains becomes 0.
+
+    Motion above the noise counts in full. Subtracting the noise would cost dark faces more, because they have more of it.
+    """
+    own = _remove_camera(statistics, pose)
+    if own["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        own |= {name: 0.0 for name, per_cm in _NOISE_PER_CM.items() if own[name] <= per_cm * jitter_cm}
+    return own | {"motion_score": motion_score(own)}
+
+
+def measure_jitter_cm(rigid: np.ndarray) -> float:
+    """The noise of the points ``rigid[T, P, 3]`` (cm, NaN without a face), which neither pose nor expression should move.
+
+    It is their median second difference, because a turn of the head does deform them, but smoothly.
+    """
+    return median(np.linalg.norm(np.diff(rigid, 2, axis=0), axis=2).ravel())
+
+
+def _remove_camera(statistics: Mapping[str, float], pose: np.ndarray) -> dict[str, float]:
+    turn = max(map(_range, head_pose_deg(_as_seen(pose)).T[:2]))
+    tilt = min(statistics["roll_range_deg"], _MOST_TILT * turn)
+    if statistics["lip_gap_range_cm"] < _STILL_LIPS_CM:
+        tilt *= statistics["expression_activity"] >= _STILL_EXPRESSION
+    return {**statistics, "head_range_deg": max(0.0, turn, tilt)}
 
 
 def _as_seen(pose: np.ndarray) -> np.ndarray:

@@ -1,5 +1,7 @@
 """What counts as a person's own motion, on a made-up head in front of a camera that moves."""
 
+from scipy.stats import maxwell
+from faceloom.curation._vision.motion import measure_jitter_cm
 import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
@@ -47,3 +49,11 @@ def test_a_face_without_any_expression_that_tilts_is_a_photo():
 def test_a_face_that_is_hard_to_see_must_move_more_unless_it_talks(face):
     assert moves(head=(6, 0, 0), **face) == moves(expression=0.08, **face) == (True, False)
     assert moves(head=(6, 0, 0), lips_cm=0.5, **face) == moves(head=(12, 0, 0), **face) == (True, True)
+
+
+def test_jitter_is_the_noise_of_the_points_and_not_their_slow_change():
+    slow = 0.5 * WAVE[:, None, None] + np.zeros((33, 3))
+    noisy = slow + np.random.default_rng(0).normal(0, 0.03, slow.shape)
+    noisy[7] = np.nan
+    assert measure_jitter_cm(slow) < 0.015
+    assert measure_jitter_cm(noisy) == pytest.approx(maxwell.median(scale=0.03 * np.sqrt(6)), rel=0.05)

@@ -97,6 +97,18 @@ def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
         np.testing.assert_array_equal(gaps_cm, lip_gap_cm(expected.points))
 
 
+def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
+    def head_deg(level, noise_cm=0.0, settings=()):
+        noise = np.random.default_rng(0).normal(0, noise_cm, clip.track.rigid.shape)
+        track = replace(clip.track, skin=np.full_like(clip.track.skin, level), rigid=clip.track.rigid + noise)
+        tried = trial.Trial(replace(clip, track=track), (0, COUNT), (150, 200), Recipe(overrides=settings).settings())
+        return tried.statistics()["head_range_deg"]
+
+    assert head_deg(20, 0.015) == head_deg(200) == pytest.approx(12, abs=0.5)
+    assert head_deg(200, 0.05) == 0
+    assert head_deg(20, settings=["motion.measure_noise=false"]) < 8  # a build that was begun so
+
+
 BUCKETS = [name for name, target in TARGETS.items() if target.loader.several_lengths]
 
 
