@@ -7,8 +7,6 @@ a camera that drifts, with noise and H.264. So all motion that is measured is an
 to the poses, which should count as motion.
 """
 
-from scipy.spatial.transform import Rotation
-from faceloom.curation._vision.motion import MotionConfig, keep_own_motion, measure_jitter_cm, motion_statistics, own_motion
 import argparse
 from collections.abc import Iterator
 from fractions import Fraction
@@ -18,10 +16,18 @@ from typing import NamedTuple
 import av
 import cv2
 import numpy as np
+from scipy.spatial.transform import Rotation
 
 from bench.noise_floor import SIGMA, followed
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.faces import CensusConfig, FaceFinder
+from faceloom.curation._vision.motion import (
+    MotionConfig,
+    keep_own_motion,
+    measure_jitter_cm,
+    motion_statistics,
+    own_motion,
+)
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
@@ -30,7 +36,14 @@ from faceloom.shards.schema import FPS
 from faceloom.weights.models import model_path
 
 _HEADINGS = (
-    *("skin", "takes", "false head range, median", "largest", "largest per cm of jitter", "the same for the expression"),
+    *(
+        "skin",
+        "takes",
+        "false head range, median",
+        "largest",
+        "largest per cm of jitter",
+        "the same for the expression",
+    ),
     *("turns that count with guessed noise", "with measured noise"),
 )
 _FRAMES, _TURN_DEG = 36, 10.0

@@ -30,7 +30,8 @@ curate:
   people:
     find: true                   # default false; faces get embeddings, which are biometric data, and are sorted into people
   motion:
-    own: true                    # default false; what the camera does, or the noise of a small face, is no motion
+    own: true                    # default false; what the camera does, or the noise of the landmarks, is no motion
+    measure_noise: true          # default false; that noise is not guessed from the skin
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4

@@ -9,7 +9,13 @@ import numpy as np
 from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._select.framing import frame_window
-from faceloom.curation._vision.motion import MOTION_STATISTICS, own_motion, statistics_of_motion
+from faceloom.curation._vision.motion import (
+    MOTION_STATISTICS,
+    keep_own_motion,
+    measure_jitter_cm,
+    own_motion,
+    statistics_of_motion,
+)
 from faceloom.curation._vision.repeats import picture_rate, repeated_share
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
@@ -117,6 +123,8 @@ class Trial:
         moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
         if not self._config.motion.own:
             return moved
+        if self._config.motion.measure_noise:
+            return keep_own_motion(moved, pose, measure_jitter_cm(clip.track.rigid[part]))
         return own_motion(moved, pose, self._framed.subject.face_px, clip.track.skin[part])
 
     @cached_property

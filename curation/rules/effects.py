@@ -90,9 +90,9 @@ EFFECTS: tuple[Effect, ...] = (
         "sets where and how a run is carried out; affects no decision",
     ),
     Effect(
-        ("motion.own",),  # before its section, whose other settings are thresholds
+        ("motion.own", "motion.measure_noise"),  # before their section, whose other settings are thresholds
         "measurement",
-        "decides whether the motion of the camera and the errors of a small face count",
+        "decides whether the motion of the camera and the noise of the landmarks count",
         stale=frozenset({"head_range_deg", "expression_activity", "motion_score"}),
     ),
     Effect(

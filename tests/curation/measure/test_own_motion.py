@@ -1,12 +1,11 @@
 """What counts as a person's own motion, on a made-up head in front of a camera that moves."""
 
-from scipy.stats import maxwell
-from faceloom.curation._vision.motion import measure_jitter_cm
 import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
+from scipy.stats import maxwell
 
-from faceloom.curation._vision.motion import own_motion, statistics_of_motion
+from faceloom.curation._vision.motion import measure_jitter_cm, own_motion, statistics_of_motion
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import metric_landmarks
