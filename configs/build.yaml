@@ -20,6 +20,7 @@ curate:
     search: true                 # default false; the crop that shows least of other people and of doubtful overlays
     max_upscale: 1.5             # default 1.333; for sources just below 360p, and to leave something out
     min_headroom: 0.0            # default 0.1; the source may lack the top of the hair
+    max_outside_share: 0.04      # default 0.1; a clip ends before the face leaves the picture
   export:
     framing: auto                # default wide
   quality:
@@ -32,6 +33,7 @@ curate:
   motion:
     own: true                    # default false; what the camera does, or the noise of the landmarks, is no motion
     measure_noise: true          # default false; that noise is not guessed from the skin
+    min_lip_gap_range_cm: 0.6    # default 0.8; calm speech is motion
   window:
     tile: true                   # default false; one window after the other, not only the best ones
     most: 100000                 # default 4
