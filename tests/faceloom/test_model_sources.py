@@ -49,9 +49,10 @@ def kept() -> list[str]:
 
 
 def test_every_model_comes_from_its_makers():
-    own = ("mediapipe", "silero-vad", "rapidocr-onnxruntime", "facenet-pytorch")
+    own = ("mediapipe", "silero-vad", "rapidocr-onnxruntime", "facenet-pytorch", "facebook")
     for name, row in models.files().items():
-        assert name.startswith("demo/") or row.wheel.partition("==")[0] in own or (row.third_party and row.url), name
+        publisher = row.wheel.partition("==")[0] or row.hub.partition("/")[0]
+        assert name.startswith("demo/") or publisher in own or (row.third_party and row.url), name
 
 
 @pytest.mark.parametrize(("switch", "place"), [("", "127.0.0.1"), ("1", "127.0.0.1"), ("only", "carrier==1.0")])

@@ -33,7 +33,7 @@ def put(path: Path, data: bytes) -> Path:
 def test_every_row_of_the_table_is_complete_and_pinned():
     for name, row in models.files().items():
         assert re.fullmatch("[0-9a-f]{64}", row.sha256), name
-        assert re.fullmatch(r"[\w-]+==[\d.]+", row.wheel), name
+        assert re.fullmatch(r"[\w-]+==[\d.]+", row.wheel) if row.wheel else row.hub, name
         assert re.fullmatch(r"[\w-]+/[\w-]+/[\w./-]+", row.hub or "owner/repository/file"), name
         assert row.size_bytes > 0
         assert row.licence
