@@ -26,6 +26,9 @@ curate:
   quality:
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
+  occlusion:
+    hands: false                 # default true; the measure cover replaces both rules
+    max_occluded_share: 1.0      # default 0.2
   copies:
     keep: best                   # default all; exports and training leave out proxies and re-uploads
   people:
@@ -56,4 +59,5 @@ curate:
   run:
     store_analysis: true         # default false; for `build --reuse` and `what-if`
   measures:
+    cover: {}                    # no hand, microphone or other thing hides mouth or eyes
     speaker: {}                  # who speaks when; it rejects nothing without limits

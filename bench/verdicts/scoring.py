@@ -23,7 +23,7 @@ _RULES_OF = {
     "no face": "no_face face_lost no_window poster",
     "small": "face_too_small face_too_small_in_window upscale no_face",
     "turned": "yaw pitch pitch_median roll pose speed face_lost no_face no_window",
-    "covered": "occluded hand face_lost no_face no_window face_text",
+    "covered": "cover_on_face occluded hand face_lost no_face no_window face_text",
     "cut off": "face_outside head_cut_off off_centre face_too_large padding face_lost",
     "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror",
     "overlay": "overlay inset text face_text",

@@ -27,7 +27,15 @@ class Shots:
             times_s, record = clip.sampling.times_s[part], clip.track.record.frames(part)
             span = float(times_s[0]), float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
             hearing = Hearing() if self._hear is None else self._hear(self._probed, *span)
-            self._made[first] = Shot(self._probed, times_s, clip.sampling.fps, record, clip.canonical, _hearing=hearing)
+            self._made[first] = Shot(
+                self._probed,
+                times_s,
+                clip.sampling.fps,
+                record,
+                clip.canonical,
+                _hearing=hearing,
+                _skin=clip.track.skin[part],
+            )
         return self._made[first], window.start - first
 
     def view(self, window: Candidate, reader: FrameReader) -> SourceWindow:

@@ -65,6 +65,7 @@ LABELS = {
     "out_of_sync": "audio out of sync",
     "speaker_overlap": "two people speak at once",
     "speaker_listens": "somebody else speaks",
+    "cover_on_face": "mouth or eyes covered",
     "hand": "hand in front of the face",
     "text": "text in the crop",
     "face_text": "text on the face",

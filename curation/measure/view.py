@@ -86,6 +86,8 @@ class Shot:
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
     _hearing: Hearing = field(default_factory=Hearing)
+    _skin: np.ndarray | None = None
+    """The colours of nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
 
 
 @dataclass(eq=False)

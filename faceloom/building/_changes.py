@@ -95,7 +95,12 @@ def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
         recipe, overrides=[each for each in recipe.overrides if each not in theirs], measures=()
     ).settings()
     settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
-    own = sorted([*own_measures(config), *foreign], key=lambda each: each.declaration.name)
+    # An older build has no results of the checks that were added since. Only a trainer or the user brings in a measure.
+    for name in settings.keys() - was.measures.keys() - {"speaker", "transcript"}:
+        if not any(each.startswith(f"measures.{name}") for each in recipe.overrides):
+            del settings[name]
+    by_name = {each.declaration.name: each for each in (*own_measures(config), *foreign)}
+    own = [by_name[name] for name in sorted(settings)]
     return _with_own(config, settings, own)
 
 

@@ -97,10 +97,12 @@ class Recipe:
         given = self._loaded(tree, {"sound": {"measure": True}})
         if not (given.run.store_analysis and given._every_second):
             del tree["people"]  # embeddings belong to lanes, and are kept in the analysis
+        if given.occlusion.max_hand_share != CurationConfig().occlusion.max_hand_share:
+            del tree["occlusion"]["hands"]  # the user's limit needs the search
         if self.target is not None:
             return self._for_trainer(self.target, tree, sound)
         if not given.character.each:
-            del tree["measures"]  # with one person in the picture, nothing here needs to know who speaks
+            del tree["measures"]["speaker"]  # with one person in the picture, nothing here needs to know who speaks
         elif given.sound.measure:
             tree["sound"] = sound | {"own_turns": False} if has_limits(given.sound) else sound
         return tree

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom.building import _advice
-from faceloom.building._changes import recipe_of, second_cut
+from faceloom.building._changes import recipe_of, second_cut, settings_of
 from faceloom.building._hardware import Hardware
 from faceloom.building._recipe import Recipe
 from faceloom.building._request import Request
@@ -74,3 +74,10 @@ def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
 @pytest.mark.parametrize("hardware", [None, Hardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])
 def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
     assert not recipe_of(Path("old/dataset"), Recipe().settings(hardware)).overrides
+
+
+def test_a_question_about_an_older_build_adds_no_check_unless_it_asks_for_one():
+    stored = Recipe().settings(CPUS).model_dump(mode="json")
+    was = recorded_config(stored | {"measures": {"speaker": stored["measures"]["speaker"]}})
+    assert [*settings_of(Recipe(), was).measures] == ["speaker"]
+    assert "cover" in settings_of(Recipe(overrides=["measures.cover.max_time_s=1"]), was).measures

@@ -37,8 +37,8 @@ def review(browser, folder, caption):
         tab.wait_for("player.currentTime > 0")
         tab.press("e", "Control+a")
         tab.page.keyboard.insert_text(caption)
-        tab.press("Enter", "ArrowRight", "d", "3")
-        assert "hand in front of the face" in tab.text("#sheet")
+        tab.press("Enter", "d", "u", "3")
+        assert "mouth or eyes covered" in tab.text("#sheet")
         tab.press("w")
         server.stop()
 
@@ -49,7 +49,7 @@ def test_the_tutorial_does_what_it_says(tmp_path, browser):
     for line in "".join(re.findall(r"```bash\n(.*?)```", PAGE, re.DOTALL)).splitlines():
         program, *words = [person if word == "ID" else word for word in shlex.split(line)]
         if words[0] == "review":
-            assert len(prompts(tmp_path / "wan/export")) == 2
+            assert len(prompts(tmp_path / "wan/export")) == 1
             review(browser, tmp_path / words[1], caption)
             assert list(prompts(tmp_path / "wan/export").values()) == [f"zxq, {caption}"]
             continue
@@ -61,7 +61,7 @@ def test_the_tutorial_does_what_it_says(tmp_path, browser):
         if words[0] == "people":
             person = done.stdout.splitlines()[1].split()[0]
 
-    for shown in ("in:   32.4 s in 3 videos", "2 clips of 81 frames", "try:  --frames auto", "for the trainer:"):
+    for shown in ("in:   32.4 s in 3 videos", "1 clip of 81 frames", "try:  --frames auto", "for the trainer:"):
         assert shown in PAGE
         assert shown in printed["build"]
     assert "see:  faceloom review wan\n" in printed["build"]
