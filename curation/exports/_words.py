@@ -1,4 +1,4 @@
-"""What is said in a dataset's clips, and how each model wants spoken words in its prompt."""
+"""What is said in a dataset's clips, and how each model wants spoken words and music in its prompt."""
 
 import re
 import unicodedata
@@ -39,6 +39,16 @@ _H3_FIELD_WITH_REFERENCES = re.compile(
     r" ?\b((?:subject_definitions|summary|retention_analysis|detailed_description|overall_soundscape|non_diegetic_music):) ?"
 )
 _CHINESE = re.compile(r'The person says in Chinese: "|<d>\[Chinese\]')
+_MUSIC = "Music plays in the background."
+_QUOTATION = re.compile(r'("[^"]*"|\u201c.*?\u201d|<d>.*?</d>)')
+_TELLS_MUSIC = re.compile(r"background music\b|\bmusic (?:plays|is playing|is heard)|non_diegetic_music:", re.I)
+_EMPTY_MUSIC_FIELD = re.compile(r"(?<=non_diegetic_music:) ?(?:N/A|None|No\b[^.:]*)?\.?(?=$| \w+:)", re.I)
+_DENIES_MUSIC = re.compile(
+    r"(?:^|(?<=[.!?:]) |^ )(?:(?:There (?:is|are) )?no (?!one\b)[^.:]*\b(?:music|(?:other|background) sounds?)"
+    r"|The (?:background|room) is (?:\w+ )?(?:silent|quiet))\b[^.:]*(?:\.|$)"
+    r"|[,;]? (?:(?:with|and|(?:and )?there is) no|without(?: any)?) (?:(?:\w+ ){1,2}or )?(?:background )?music\b[^.,;:]*",
+    re.I,
+)
 
 
 def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str, Transcript]:
@@ -64,8 +74,8 @@ def transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dict[str
     return found
 
 
-def prompt(convention: str | None, caption: str, said: Transcript | None) -> str:
-    """The ``caption``, and what is ``said``, as the model of the ``convention`` was trained to read them.
+def prompt(convention: str | None, caption: str, said: Transcript | None, *, music: bool = False) -> str:
+    """The ``caption``, any ``music`` and what is ``said``, as the model of the ``convention`` was trained to read them.
 
     Without a convention, the caption is returned as it is. Speech that was not understood is neither quoted nor denied, and
     words that the caption already has are not repeated. The prompt is one line, but for the fields of MiniMax-H3.
@@ -74,7 +84,7 @@ def prompt(convention: str | None, caption: str, said: Transcript | None) -> str
         return caption
     if convention not in ("ltx2", "h3"):
         raise ValueError(f"there is no convention {convention!r} for speech")
-    text = _with_speech(convention, _line(caption), said)
+    text = _with_speech(convention, _with_music(_line(caption)) if music else _line(caption), said)
     if convention == "ltx2":
         return text
     if "subject_definitions:" in text:
@@ -106,6 +116,13 @@ def with_references(text: str, *, voice: bool) -> str:
     return "\n".join(lines)
 
 
+def _with_music(caption: str) -> str:
+    pieces = _QUOTATION.split(_EMPTY_MUSIC_FIELD.sub(f" {_MUSIC}", caption))
+    pieces[::2] = [_DENIES_MUSIC.sub("", each) for each in pieces[::2]]  # spoken words stay as they are
+    caption = "".join(pieces).strip()
+    return caption if any(map(_TELLS_MUSIC.search, pieces[::2])) else _add_to_description(caption, _MUSIC)
+
+
 def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
     if said is None or said.understood is None:
         return caption
@@ -121,9 +138,13 @@ def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
     if not words or "<d>" in caption:
         return caption
     speech = f"The person (S1) says: <d>{f'[{language}] ' if language else ''}{words}</d>"
-    # In a caption with H3's fields, speech belongs to the description, which comes before these.
+    return _add_to_description(caption, speech)
+
+
+def _add_to_description(caption: str, sentence: str) -> str:
+    """In a caption with H3's fields, the description comes before the fields for sound."""
     at = found.start() if (found := _H3_LATER_FIELDS.search(caption)) else len(caption)
-    return f"{_joined(caption[:at].rstrip(), speech)} {caption[at:]}".rstrip()
+    return f"{_joined(caption[:at].rstrip(), sentence)} {caption[at:]}".rstrip()
 
 
 def tells_speech(text: str) -> bool:

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from faceloom.curation._audio.roles import LISTENING_COLUMN, MEASURE, OVERLAP_COLUMN
 from faceloom.curation._measured import measured_rows
+from faceloom.curation._music import MOST_IN_VOICE, find_music
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._audio_rules import judge_audio
@@ -156,8 +157,9 @@ def _looks(samples: pa.Table) -> NDArray[np.float64]:
 
 
 def _clean_speech_s(dataset: Path, part: int, ledger: pa.Table, config: CurationConfig) -> dict[str, float]:
-    """How long the person speaks in each sample of ``part`` that has their voice, and no other at any moment."""
-    unfit, in_ledger = judge_audio(ledger, config), _SPEAKING_COLUMN in ledger.column_names
+    """How long the person speaks in each sample of ``part`` that has their voice, no other at any moment, and no music."""
+    unfit = {*judge_audio(ledger, config), *find_music(dataset, part, MOST_IN_VOICE)}
+    in_ledger = _SPEAKING_COLUMN in ledger.column_names
     return {
         row["clip_id"]: row[_SPEAKING_COLUMN] or 0
         for row in (ledger.to_pylist() if in_ledger else measured_rows(dataset, part, MEASURE, _SPEAKER_COLUMNS))

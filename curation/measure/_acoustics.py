@@ -1,0 +1,55 @@
+"""The measure ``acoustics``: music, noise and narrow bandwidth in a window's audio."""
+
+import numpy as np
+from pydantic import Field
+
+from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
+from faceloom.curation._audio.music import WEIGHTS, read_weights, score_music
+from faceloom.curation.footage._mixing import SILENCE, peak
+from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.view import SOUND_RATE, Window
+from faceloom.weights.models import file_sha256
+
+
+class Acoustics(Measure):
+    """Tells whether there is music or noise behind the voice, and whether high frequencies are missing."""
+
+    max_music: float | None = Field(None, ge=0, le=1)
+    """Highest score for music. Prompts mention music above 0.8."""
+    min_snr_db: float | None = None
+    """How far the voice must lie above the background, in dB."""
+    min_bandwidth_hz: float | None = Field(None, gt=0, le=SOUND_RATE // 2)
+    """The frequency that the audio must reach. 4500 rejects telephone audio."""
+
+    name = "acoustics"
+    statistics = {
+        "music": ("score", "how surely there is music, from 0 to 1"),
+        "snr_db": ("dB", "how far the sound lies above the background in its pauses, from -10 to 60"),
+        "bandwidth_hz": ("Hz", "highest frequency that the sound uses, up to 8000"),
+    }
+    limits = (
+        Limit("has_music", "music", at_most="max_music", says="the audio has music, with a score of {}"),
+        Limit("noisy", "snr_db", at_least="min_snr_db", says="the voice is only {} above the background"),
+        Limit("narrow", "bandwidth_hz", at_least="min_bandwidth_hz", says="the audio reaches only {}"),
+    )
+
+    def weight_hashes(self) -> list[str]:
+        """The hash of the network that finds music."""
+        return [file_sha256(WEIGHTS)]
+
+    def load(self, device: str) -> dict[str, np.ndarray]:
+        """Its weights."""
+        return read_weights()
+
+    def __call__(self, window: Window) -> dict[str, float | None]:
+        """With less than a second of sound, all is None."""
+        audio = window.audio()
+        if audio is not None:
+            audio = np.trim_zeros(np.nan_to_num(audio, posinf=0, neginf=0))  # padding would count as a clean pause
+        if audio is None or len(audio) < SOUND_RATE or peak(audio) <= SILENCE:
+            return dict.fromkeys(self.statistics)
+        return {
+            "music": score_music(audio, self.loaded),
+            "snr_db": measure_snr_db(audio),
+            "bandwidth_hz": measure_bandwidth_hz(audio),
+        }
