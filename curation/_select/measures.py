@@ -196,7 +196,7 @@ class StoredMeasure:
         heard = [*frames, [*map(_digest_of, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
             heard += _how_heard(window.shot)
-        if self.kind.is_ours and self.name in ("sound", "speaker"):
+        if self.kind.is_ours and self.name in ("sound", "speaker", "acoustics"):
             return heard
         return [*heard, window.crop, window.clip_s, window.longer_s, window.audio_moved_s]
 

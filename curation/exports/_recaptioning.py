@@ -12,6 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation._music import find_music
 from faceloom.curation.exports._edits import is_edited, prompt_in
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._given_caption import choose_caption
@@ -171,16 +172,16 @@ def _renewed(
     if target.speech is None or not rows:
         return {row["clip_id"]: row | {"caption": captions[row["clip_id"]]} for row in rows}
     frames = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
-    words, new = said_in(dataset, part, target, lengths, frames), {}
+    words, music, new = said_in(dataset, part, target, lengths, frames), find_music(dataset, part), {}
     for row in rows:
         caption, said = captions[row["clip_id"]], words.get(row["clip_id"])
         cells = {"description": caption, "words": said and said.understood}
-        new[row["clip_id"]] = row | cells | {"caption": _prompt(target, row, caption, said)}
+        new[row["clip_id"]] = row | cells | {"caption": _prompt(target, row, caption, said, row["clip_id"] in music)}
     return new
 
 
-def _prompt(target: Target, row: Mapping[str, Any], caption: str, said: Transcript | None) -> str:
-    text = prompt(target.speech, caption, said)
+def _prompt(target: Target, row: Mapping[str, Any], caption: str, said: Transcript | None, music: bool = False) -> str:
+    text = prompt(target.speech, caption, said, music=music)
     return with_references(text, voice=row.get("voice_sample") is not None) if target.names_references else text
 
 

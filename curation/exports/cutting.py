@@ -83,6 +83,7 @@ class KeptClip:
     _candidates: Candidates | None = None
     """For its reference image and voice; None if the export does not say where those are from."""
     _judged: Judged | None = None
+    _has_music: bool = False
 
 
 @dataclass(frozen=True)
@@ -216,7 +217,7 @@ class ClipCutter:
                 _write_wav(self._path("voice", kept), sound, rate)
             start_s = take.sound_start_s
             said = kept.said and kept.said.between(start_s, start_s + take.frames / target.fps)
-            text = prompt(target.speech, kept.caption, said)
+            text = prompt(target.speech, kept.caption, said, music=kept._has_music)
             if target.names_references:
                 text = with_references(text, voice=voice is not None)
             kept = replace(kept, caption=text, said=said)
@@ -404,7 +405,7 @@ class ClipCutter:
         own_s, rate = (take.sound_start_s, take.sound_start_s + take.frames / target.fps), target.track[0]
         found = self._taker.voice(take.kept.clip, own_s, candidates, rate)
         if found is None and not target.names_references:
-            raise UnfitError("no other clip has the person's voice alone")
+            raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return found and (found[0], rate, found[1])
 
     def _write_reference(self, take: _Take) -> Origin | None:

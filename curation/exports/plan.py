@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from pydantic import Field
 
 from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation._music import find_music
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
@@ -222,7 +223,11 @@ class _Planner:
             return clips
         alone = not record.other_voices
         reasons = unfit_audio(dataset, part, self.config) | (shared_audio(dataset, part) if alone else {})
-        return [replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone) for clip in clips]
+        music = find_music(dataset, part)
+        return [
+            replace(clip, unfit=reasons.get(clip.clip_id), one_voice=alone, _has_music=clip.clip_id in music)
+            for clip in clips
+        ]
 
 
 def prepare(

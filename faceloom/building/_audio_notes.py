@@ -1,12 +1,18 @@
-"""Says which audio files a build could not use, and how much speech it turned up."""
+"""Says which audio files a build could not use, how much speech it turned up, and how much has music."""
 
 from collections.abc import Iterator
 from pathlib import Path
 
+import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.building._remembering import remember
 from faceloom.curation._batches import Fragments
+from faceloom.curation._music import LEAST_MUSIC, MEASURE, MUSIC_COLUMN
+from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.measures import find_measure
 
 _NAMED = 3
 
@@ -31,4 +37,23 @@ def audio_lines(dataset: Path) -> Iterator[str]:
         yield (
             f"note: speech was far too quiet in {counted(raised, 'sample', grouped=True)}, and was turned up with its "
             f"noise, most in {most[1]} ({most[0]:.0f} dB); see the ledger's column audio_gain_db"
+        )
+
+
+def describe_music(dataset: Path, config: CurationConfig) -> list[str]:
+    """A note if samples of ``dataset`` have music, whether the build or ``faceloom measure`` found it."""
+    later = find_measure(dataset, MEASURE)
+    if later is None and MEASURE not in config.measures:
+        return []
+    return remember(dataset, "music", lambda: [*_count_music(SampleTable(dataset))], later and later.checksum)
+
+
+def _count_music(table: SampleTable) -> Iterator[str]:
+    if MUSIC_COLUMN not in table.schema.names or not pa.types.is_floating(table.schema.field(MUSIC_COLUMN).type):
+        return
+    batches = table.batches([MUSIC_COLUMN], "stored")
+    if found := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > LEAST_MUSIC)) for batch in batches):
+        yield (
+            f"note: music plays in {found:,} of {counted(table.count('stored'), 'sample', grouped=True)}; to leave "
+            f'them out, use export-clips --where "{MUSIC_COLUMN} <= {LEAST_MUSIC}"'
         )

@@ -134,6 +134,7 @@ class Recipe:
         tree["quality"]["repeat_fps"] = target.fps
         if target.hears:
             tree["sound"] = sound | {"required": True, **audio_limits(self._loaded({"sound": sound}).sound)}
+            tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(SPEAKER_RULES)
         if target.speech is not None:

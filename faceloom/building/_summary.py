@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.building._audio_notes import audio_lines
+from faceloom.building._audio_notes import audio_lines, describe_music
 from faceloom.building._contents import record_contents
 from faceloom.building._copies import Copies
 from faceloom.building._curating import Curated
@@ -66,6 +66,7 @@ def inspect_samples(setup: Setup) -> SampleNotes:
         voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
     ungraded, audio = remember(dataset, "notes", lambda: [[*ungraded_lines(dataset)], [*audio_lines(dataset)]])
     picture = [*ungraded, *drawn_lines(dataset, setup.config)]
+    audio = [*audio, *describe_music(dataset, setup.config)]
     not_reused = setup.earlier.notes_on_left() if setup.earlier else []
     return SampleNotes(voices, picture, audio, list(setup.prompts.lines()), not_reused)
 

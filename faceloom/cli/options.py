@@ -112,8 +112,8 @@ Measures = Annotated[
     typer.Option(
         "--measure",
         metavar="FILE.py:CLASS",
-        help="A measure of your own, or `words` (filters in words), `speaker` (who speaks when) or `transcript` (what is "
-        "said). Its settings are measures.NAME.KEY. May be repeated.",
+        help="A measure of your own, or `words` (filters in words), `speaker` (who speaks when), `acoustics` (music and "
+        "noise) or `transcript` (what is said). Its settings are measures.NAME.KEY. May be repeated.",
     ),
 ]
 Size = Annotated[

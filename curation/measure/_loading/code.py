@@ -23,6 +23,7 @@ READY = {
     "words": "faceloom.curation.measure.words:Words",
     "transcript": "faceloom.curation.measure._transcript:Transcription",
     "speaker": "faceloom.curation.measure._speaker:Speaker",
+    "acoustics": "faceloom.curation.measure._acoustics:Acoustics",
     "cover": "faceloom.curation.measure._cover:Cover",
 }
 """The measures that come with Faceloom and are off unless asked for, by name."""
