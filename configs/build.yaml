@@ -13,6 +13,7 @@ curate:
     each: true                   # default false; every person gets a lane
     rejoin: true                 # default false; and keeps it through a pan, a turn or a cover
     silhouettes: true            # default false
+    max_silhouette_share: 0.1    # default none
     max_passer_share: 0.02       # default none
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
@@ -59,5 +60,6 @@ curate:
   run:
     store_analysis: true         # default false; for `build --reuse` and `what-if`
   measures:
+    company: {}                  # no people in the background
     cover: {}                    # no hand, microphone or other thing hides mouth or eyes
     speaker: {}                  # who speaks when; it rejects nothing without limits

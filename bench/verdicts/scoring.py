@@ -25,7 +25,7 @@ _RULES_OF = {
     "turned": "yaw pitch pitch_median roll pose speed face_lost no_face no_window",
     "covered": "cover_on_face occluded hand face_lost no_face no_window face_text",
     "cut off": "face_outside head_cut_off off_centre face_too_large padding face_lost",
-    "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror",
+    "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror company_people_behind",
     "overlay": "overlay inset text face_text",
     "poor picture": "blurred upscale damaged",
     "still": "frozen motion too_few_frames poster",

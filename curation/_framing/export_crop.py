@@ -32,7 +32,7 @@ _FACE_SHARES = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's height as a share of the crop's, as far as the picture and the limits allow."""
 _FACE_Y = 0.42  # of the crop's height, for the centre of a large face
 _HEADROOM = 0.1  # of the crop's height, above a small head
-_CORE = (-0.15, -0.3, 0.15, 0.2)  # beyond the face, in its widths and heights
+_CORE = (-0.15, -0.3, 0.15, 0.1)  # beyond the face, in its widths and heights
 _WHOLE = 0.98
 """Share of a face or head from which a crop counts as showing it whole."""
 
@@ -100,7 +100,7 @@ class Subject:
 
     @cached_property
     def _core(self) -> Box:
-        """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and neck."""
+        """What no crop should cut, as far as it is in the picture: the face, and the usual place of hair, ears and chin."""
         usual = np.median(self.boxes, axis=0)
         head = Box(*(usual + np.tile(usual[2:] - usual[:2], 2) * _CORE).tolist())
         return _within(around([head, self.place.face]), self.content)

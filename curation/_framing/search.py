@@ -6,7 +6,15 @@ import numpy as np
 
 from faceloom.curation._framing.composition import _ABOVE, _OFF_CENTRE, faults_of
 from faceloom.curation._framing.crop import CropConfig, CropWindow
-from faceloom.curation._framing.export_crop import _FACE_Y, _HEADROOM, _WHOLE, ExportConfig, Subject, choose_frame
+from faceloom.curation._framing.export_crop import (
+    _FACE_Y,
+    _HEADROOM,
+    _WHOLE,
+    ExportConfig,
+    Subject,
+    _meets,
+    choose_frame,
+)
 from faceloom.curation._framing.neighbours import _beyond_middle, corners
 from faceloom.curation._framing.surroundings import Surroundings
 from faceloom.landmarks.landmarker import Box
@@ -14,6 +22,7 @@ from faceloom.landmarks.landmarker import Box
 _SCALES = 12
 _SPARING = 8 / 9  # of the limit on enlargement; the rest is only for a crop that needs it
 _SHOULDERS = 0.5  # in faces, below the box of the head
+_ARMS, _TRUNK = 0.7, 2.0  # in heads, beside and below the head
 # Costs, where 1 is the cost of showing the likeliest sign. The first four break a rule, or cut the head. What is forbidden
 # costs least of them, so that a window is rejected for the caption itself, not for a crop that flees from it.
 _ENLARGED, _CUT, _AT_EDGE, _FORBIDDEN = 1e8, 1e6, 1e4, 1e2
@@ -30,7 +39,7 @@ def search_crop(
     ideal = choose_frame(subject.avoiding(()), export, limits.max_upscale * _SPARING, min_face_share)
     large = around.large or ()
     forbidden = [*subject.avoid, *large, *(around.overlays or ()), *(around.passers or ())]
-    people = [*(around.bodies or ()), *around.small, *(_beyond_middle(subject.place.face, head) for head in large)]
+    people = [*(around.bodies or ()), *around.small, *(box for head in large for box in _guess_body(head, subject))]
     signs = [sign for sign in around.signs if not sign.iou(subject._core)]
     boxes = [*forbidden, *people, *signs]
     is_good = shows_head(ideal, subject, limits) and not faults_of(ideal, subject.boxes, limits)
@@ -44,8 +53,16 @@ def search_crop(
 
 
 def shows_head(crop: CropWindow, subject: Subject, limits: CropConfig) -> bool:
-    """Whether ``crop`` has hair, ears and neck as far as the source has them, and is not enlarged too much."""
+    """Whether ``crop`` has hair, ears and chin as far as the source has them, and is not enlarged too much."""
     return crop.upscale <= limits.max_upscale and crop.part_inside(subject._core) >= _WHOLE
+
+
+def _guess_body(head: Box, subject: Subject) -> list[Box]:
+    """Where the neighbour with ``head`` may reach: their half of the picture, and their trunk and arms."""
+    if not _meets(head, subject.content):  # in another panel
+        return []
+    beside, below = _ARMS * head.width, _TRUNK * head.height
+    return [_beyond_middle(subject.place.face, head), Box(head.x0 - beside, head.y1, head.x1 + beside, head.y1 + below)]
 
 
 @dataclass(frozen=True)

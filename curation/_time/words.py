@@ -63,6 +63,7 @@ LABELS = {
     "still_lips": "speech with still lips",
     "voice": "voice does not match the lips",
     "out_of_sync": "audio out of sync",
+    "company_people_behind": "people in the background",
     "speaker_overlap": "two people speak at once",
     "speaker_listens": "somebody else speaks",
     "cover_on_face": "mouth or eyes covered",

@@ -24,6 +24,7 @@ READY = {
     "transcript": "faceloom.curation.measure._transcript:Transcription",
     "speaker": "faceloom.curation.measure._speaker:Speaker",
     "acoustics": "faceloom.curation.measure._acoustics:Acoustics",
+    "company": "faceloom.curation.measure._company:Company",
     "cover": "faceloom.curation.measure._cover:Cover",
 }
 """The measures that come with Faceloom and are off unless asked for, by name."""

@@ -254,6 +254,12 @@ def test_somebody_who_walks_past_costs_the_time_that_it_takes(select, talk):
     assert spans(selection)[0][0] > 40
 
 
+def test_a_close_up_may_lack_the_hair_that_its_source_lacks(select, talk):
+    (chosen,) = select(talk[:60, 116:350]).chosen
+    assert chosen.window.crop.y == 0
+    assert chosen.window.statistics["headroom"] < 0.1
+
+
 @pytest.mark.parametrize(("part", "rule"), [(np.s_[:, 125:], "head_cut_off"), (np.s_[:, :, 250:], "off_centre")])
 def test_if_no_crop_is_good_a_rule_says_why_but_not_for_a_framing_that_was_asked_for(select, talk, part, rule):
     frames, wide = talk[:60][part][:, :234], "export.sizes=[[320,192]]"

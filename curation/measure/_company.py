@@ -1,0 +1,61 @@
+"""The measure ``company``: people in the background of a crop, whose faces the census cannot see."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import cv2
+import numpy as np
+from pydantic import Field
+
+from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.view import Window
+from faceloom.weights.models import file_sha256, model_path
+
+FITTED = Path(__file__).with_name("company.npy")
+"""float32 ``[385]``: weights and bias that tell the patches with somebody else. ``python -m bench.company`` fits them."""
+_MODEL = "dinov2-small"
+_SIZE, _BLOCKS = (168, 168), 9
+
+
+class Company(Measure):
+    """Finds people behind the person. It misses most who face the camera, as the person does."""
+
+    max_share: float | None = Field(0.02, ge=0, le=1)
+    """Largest share of the crop in which they may be found. They usually fill more than is found."""
+
+    name = "company"
+    statistics = {"share": ("share", "share of the crop in which people in the background are found")}
+    limits = (
+        Limit(
+            "people_behind", "share", at_most="max_share", says="people in the background are found in {} of the crop"
+        ),
+    )
+    models = (_MODEL,)
+
+    def weight_hashes(self) -> list[str]:
+        """The hashes of the network, and of the fitted weights."""
+        return [*super().weight_hashes(), file_sha256(FITTED)]
+
+    def load(self, device: str) -> Callable[[np.ndarray], float]:
+        """A function from a frame to its share."""
+        describe, fitted = load_describer(), np.load(FITTED)
+        return lambda frame: measure_share(describe(frame), fitted)
+
+    def __call__(self, window: Window) -> dict[str, float]:
+        """The share in the middle frame; if it has any, the median of three. A blurred hand may look like somebody else."""
+        (share,) = map(self.loaded, window._frames(np.array([window.length // 2])))
+        more = window._frames(np.array([1, 5]) * window.length // 6) if share else ()
+        return {"share": float(np.median([share, *map(self.loaded, more)]))}
+
+
+def load_describer() -> Callable[[np.ndarray], np.ndarray]:
+    """A function from a frame (uint8 RGB ``[H, W, 3]``) to its patches, float32 ``[12, 12, 384]``."""
+    from faceloom.curation._networks.dino import Dino  # imports torch
+
+    network = Dino(model_path(_MODEL, "measures.company"), _SIZE, _BLOCKS)
+    return lambda frame: network.describe(cv2.resize(frame, _SIZE, interpolation=cv2.INTER_AREA))
+
+
+def measure_share(patches: np.ndarray, fitted: np.ndarray) -> float:
+    """The share of ``patches[R, C, 384]`` that show somebody else."""
+    return float(np.mean(patches @ fitted[:-1] + fitted[-1] > 0))
