@@ -19,6 +19,8 @@ _STEP = 3
 """Frames by which a window moves on if it breaks a rule."""
 _MEASURED_STEP = 12
 """The same for the rule of a measure, because each try runs networks."""
+_TIMED_RULE = "cover_on_face"
+"""Its value says how long the fault lasts, so the next try can begin where the fault ends."""
 _PAUSE_S = 2.0  # how much later a window may begin, so as not to cut a word
 _COSTLY_PAUSE_S, _MANY = 1.0, 6
 """Where at least so many windows still fit, one may move so far although that costs time."""
@@ -112,6 +114,8 @@ def _fill(
             tried, step = _measured_or_shorter(judge, shot, tried, shorter), _MEASURED_STEP
         if isinstance(tried, Loss):
             tiling.losses[at : at + length] = [tried] * length
+            if tried.rule.rule == _TIMED_RULE:
+                step = min(step, max(_STEP, round(tried.rule.value * judge.clip.sampling.fps)))
             at = min(at + step, stop - length) if at + length < stop else stop
             continue
         fitting, spare = divmod(stop - at, tried.stop - at if clips else length)

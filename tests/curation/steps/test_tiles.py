@@ -109,6 +109,15 @@ def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
     assert head_deg(20, settings=["motion.measure_noise=false"]) < 8  # a build that was begun so
 
 
+@pytest.mark.parametrize("covered", [4, 7])
+def test_a_window_begins_as_soon_as_a_cover_ends(clip, covered):
+    judging = judge(clip)
+    cheap, cover = judging.broken, Rejected("cover_on_face", covered / 12, 0.1)
+    judging.complete = lambda window: replace(window, texts={"measured": ""})
+    judging.broken = lambda window: cover if window.texts and window.start < covered else cheap(window)
+    assert tile(judging).windows[0].start == covered
+
+
 BUCKETS = [name for name, target in TARGETS.items() if target.loader.several_lengths]
 
 
