@@ -11,6 +11,7 @@ curate:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
   character:
     each: true                   # default false; every person gets a lane
+    min_face_px: 76              # default 64; about 90 px from chin to hairline
     rejoin: true                 # default false; and keeps it through a pan, a turn or a cover
     silhouettes: true            # default false
     max_silhouette_share: 0.1    # default none
@@ -25,6 +26,7 @@ curate:
   export:
     framing: auto                # default wide
   quality:
+    min_sharpness: 0             # default 30; it falls with dim light and rises with noise, so the measure `picture` judges blur
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   occlusion:
@@ -62,4 +64,5 @@ curate:
   measures:
     company: {}                  # no people in the background
     cover: {}                    # no hand, microphone or other thing hides mouth or eyes
+    picture: {}                  # rejects faces that are plainly dark, blocky or without detail
     speaker: {}                  # who speaks when; it rejects nothing without limits

@@ -27,7 +27,7 @@ _RULES_OF = {
     "cut off": "face_outside head_cut_off off_centre face_too_large padding face_lost",
     "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror company_people_behind",
     "overlay": "overlay inset text face_text",
-    "poor picture": "blurred upscale damaged",
+    "poor picture": "picture_dark picture_blocky picture_soft blurred upscale damaged",
     "still": "frozen motion too_few_frames poster",
 }
 """For each fault, the rules that give a true reason."""

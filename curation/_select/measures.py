@@ -191,7 +191,7 @@ class StoredMeasure:
     def _seen(self, window: SourceWindow) -> list[object]:
         """All of ``window`` that the measure can see. Those that ignore the crop serve every size and framing."""
         frames = [_digest_of(window.shot), window.start, window.length]
-        if self.kind.is_ours and self.name in ("hands", "cover"):
+        if self.kind.is_ours and self.name in ("hands", "cover", "picture"):
             return frames
         heard = [*frames, [*map(_digest_of, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):

@@ -75,4 +75,5 @@ def narrowness(stretches: pa.Table) -> Floats:
 
 
 def _rules(config: CurationConfig) -> list[Rule]:
-    return [rule for rule in rules_under(config) if rule.name not in _OF_LENGTH]
+    off = [] if config.quality.min_sharpness else ["blurred"]
+    return [rule for rule in rules_under(config) if rule.name not in _OF_LENGTH + off]

@@ -127,7 +127,7 @@ def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Cha
         rule.threshold.path: (rule.name,)
         for rule in rules[len(RULES) :]
         if isinstance(rule.threshold, Setting)
-        and not rule.name.startswith(("speaker_", "company_people_behind", "cover_on_face"))
+        and not rule.name.startswith(("speaker_", "picture_", "company_people_behind", "cover_on_face"))
     }
     for key, names in (_LIMITS | own).items():
         if (value := read_setting(config, key)) is None or value <= 0:

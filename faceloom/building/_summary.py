@@ -16,6 +16,7 @@ from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._setup import Setup
+from faceloom.building._squeezed import squeezed_lines
 from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._other_voices import samples_with_other_voice
@@ -64,8 +65,10 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     voices = []
     if setup.request.target is None and (marked := _count_other_voices(dataset)):
         voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
-    ungraded, audio = remember(dataset, "notes", lambda: [[*ungraded_lines(dataset)], [*audio_lines(dataset)]])
-    picture = [*ungraded, *drawn_lines(dataset, setup.config)]
+    looks, audio = remember(
+        dataset, "notes", lambda: [[*ungraded_lines(dataset), *squeezed_lines(dataset)], [*audio_lines(dataset)]]
+    )
+    picture = [*looks, *drawn_lines(dataset, setup.config)]
     audio = [*audio, *describe_music(dataset, setup.config)]
     not_reused = setup.earlier.notes_on_left() if setup.earlier else []
     return SampleNotes(voices, picture, audio, list(setup.prompts.lines()), not_reused)

@@ -9,6 +9,8 @@ _ENOUGH_FPS = 30
 """No trainer takes more, so a higher rate does not make up for a smaller face."""
 _EQUAL = (1.15, 1.15, 1.25, 1.02, 1.0)
 """Up to which ratio each of the :func:`_merits` counts as equal. Copies differ that much by where their windows lie."""
+_SIZE_POWER = -0.15
+"""Of two copies that look alike, the larger one was probably enlarged. See bench.picture."""
 
 _Source = tuple[str, str]
 
@@ -18,14 +20,17 @@ def best_first(tracks: Sequence[Track]) -> list[Track]:
     by_source: dict[_Source, list[Track]] = {}
     for track in sorted(tracks, key=lambda track: track.track_id):
         by_source.setdefault(track.source, []).append(track)
-    merits = {source: _merits(own) for source, own in by_source.items()}
+    measured = all(track.clear_px and track.face_px for track in tracks)
+    merits = {source: _merits(own, measured) for source, own in by_source.items()}
     return [track for source in _ordered(list(merits), merits) for track in by_source[source]]
 
 
-def _merits(tracks: Sequence[Track]) -> tuple[float, ...]:
-    """In the order in which they decide."""
+def _merits(tracks: Sequence[Track], measured: bool) -> tuple[float, ...]:
+    """In the order in which they decide. If the picture is ``measured``, that stands for both size and sharpness."""
     rate = fmean(track.pictures_per_s for track in tracks)
     face_px, sharpness = fmean(track.face_px for track in tracks), fmean(track.sharpness for track in tracks)
+    if measured:
+        face_px = sharpness = fmean(track.clear_px or 0.0 for track in tracks) * face_px**_SIZE_POWER
     return face_px * min(rate, _ENOUGH_FPS), rate, sharpness, sum(track.looks for track in tracks), sharpness
 
 

@@ -112,8 +112,9 @@ def number_sources(tracks: pa.Table) -> Ints:
 
 
 def _read(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
-    blocks = (block.select(columns) for block in catalogue.read_blocks(EXTRACT, parts, columns))
-    return pa.concat_tables([SCHEMA.empty_table().select(columns), *blocks]).combine_chunks()
+    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(EXTRACT, parts, columns)]
+    # An older catalogue lacks clear_px.
+    return pa.concat_tables(blocks, promote_options="default").combine_chunks()
 
 
 def _compare(catalogue: Catalogue, starts: Ints, stripes: tuple[range, range]) -> Ints:

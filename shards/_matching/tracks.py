@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from math import inf
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import numpy as np
@@ -22,13 +23,13 @@ from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_pa
 from faceloom.shards.index import DamageError, read_field, read_index
 
 _COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
-_STATISTICS = ["face_height_px", "source_fps", "sharpness"]
+_STATISTICS = ["face_height_px", "source_fps", "sharpness", "picture_clear_px"]
 _SPANS = pa.list_(pa.list_(pa.int32()))
 SCHEMA = pa.schema(
     {
         **dict.fromkeys(("track_id", "clip_id", "dataset", "source_key"), pa.string()),
         **dict.fromkeys(("part", "looks"), pa.int32()),
-        **dict.fromkeys(("start_s", "face_px", "source_fps", "sharpness"), pa.float64()),
+        **dict.fromkeys(("start_s", "face_px", "source_fps", "sharpness", "clear_px"), pa.float64()),
         "samples": pa.list_(pa.string()),
         **dict.fromkeys(("spans", "unused"), _SPANS),
         **dict.fromkeys(("faces", "motion"), pa.large_binary()),
@@ -59,6 +60,8 @@ class Track:
     pictures_per_s: float
     """The frame rate, without frames that repeat."""
     sharpness: float
+    clear_px: float | None = None
+    """None without the measure ``picture``."""
 
 
 def list_versions(root: Path, record: DatasetRecord) -> tuple[str, ...]:
@@ -112,7 +115,7 @@ def add_rates(root: Path, tracks: pa.Table) -> pa.Table:
 
 def parse_tracks(tracks: pa.Table) -> Iterator[Track]:
     """The rows that :func:`add_rates` gives."""
-    same = ("track_id", "clip_id", "part", "start_s", "looks", "face_px", "pictures_per_s", "sharpness")
+    same = ("track_id", "clip_id", "part", "start_s", "looks", "face_px", "pictures_per_s", "sharpness", "clear_px")
     for row in tracks.drop_columns(["faces", "motion"]).to_pylist():
         yield Track(
             source=(row["dataset"], row["source_key"]),
@@ -151,6 +154,7 @@ def _describe(signature: Mapping[str, Any], part: int, rows: list[dict[str, Any]
                 samples[each["sample"]] = span
             elif each["outcome"] == "unused":
                 unused.append(span)
+    clear_px = [row["picture_clear_px"] for row in rows if row.get("picture_clear_px")]
     return {
         **signature,
         "track_id": signature["clip_id"],
@@ -163,6 +167,7 @@ def _describe(signature: Mapping[str, Any], part: int, rows: list[dict[str, Any]
         "face_px": first["face_height_px"] or 0.0,
         "source_fps": first["source_fps"] or inf,
         "sharpness": sum(row["sharpness"] or 0.0 for row in rows) / len(rows),
+        "clear_px": fmean(clear_px) if clear_px else None,
         "samples": list(samples),
         "spans": list(samples.values()),
         "unused": unused,

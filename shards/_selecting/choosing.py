@@ -4,7 +4,7 @@ The seed and a sample's id give it a place in a random order, so the order of th
 samples in that order while they fit. ``--take`` maximises coverage: the sum, over all categories, of the mean of
 1 + 1/2 + … + 1/n over the category's values, where n samples with that value are chosen. Each further sample of a kind is
 worth less, so the greedy choice is a good one. It goes through the samples in passes, and takes those whose gain reaches a
-threshold that falls from pass to pass.
+threshold that falls from pass to pass. In each pass, clearer faces come first.
 """
 
 import hashlib
@@ -20,6 +20,8 @@ from faceloom.shards._selecting.traits import Traits
 _Mask = npt.NDArray[np.bool_]
 _Numbers = npt.NDArray[np.int64]
 _NEXT_THRESHOLD = 0.97
+_CLEAR_STEP = 1.2
+"""``clear_px`` counts in steps of this ratio. Within a step, the seed decides."""
 _AT_ONCE = 1024
 """Samples whose gains are computed together. It affects only the speed."""
 
@@ -50,7 +52,11 @@ def choose(traits: Traits, selection: Selection, allowed: _Mask | None = None, b
     """
     before = np.zeros(len(traits), bool) if before is None else before
     candidates = np.flatnonzero(~before if allowed is None else allowed & ~before)
-    rows = np.concatenate([np.flatnonzero(before), _shuffled(traits, candidates, selection.seed)])
+    candidates = _shuffled(traits, candidates, selection.seed)
+    if selection.take is not None:
+        steps = np.log(np.fmax(traits.clear_px[candidates], 1)) // np.log(_CLEAR_STEP)
+        candidates = candidates[np.argsort(-steps, kind="stable")]
+    rows = np.concatenate([np.flatnonzero(before), candidates])
     if not len(rows):
         raise UserError("the dataset has no kept clips")
     held, some = int(np.count_nonzero(before)), traits.take(rows)

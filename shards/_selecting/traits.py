@@ -35,7 +35,7 @@ _TEXTS = (
 )
 _NUMBERS = (
     *("t0_s", "t1_s", "analysis_fps", "shot_run_s", "yaw_p95_deg", "pitch_median_deg", "expression_activity"),
-    *("face_crop_share", "face_height_px", "upscale", "width_px", "height_px"),
+    *("face_crop_share", "face_height_px", "upscale", "width_px", "height_px", "picture_clear_px"),
 )
 _SCHEMA = pa.schema([*((name, pa.string()) for name in _TEXTS), *((name, pa.float64()) for name in _NUMBERS)])
 COLUMNS = list(dict.fromkeys([*_SCHEMA.names, *receipts.COLUMNS, "outcome", "stretches"]))
@@ -71,6 +71,8 @@ class Traits:
     categories: Mapping[str, Category]
     known: Category
     track: Category
+    clear_px: _Floats
+    """NaN without the measure ``picture``."""
     notes: tuple[str, ...] = ()
 
     def __len__(self) -> int:
@@ -88,6 +90,7 @@ class Traits:
             {name: some(category) for name, category in self.categories.items()},
             some(self.known),
             some(self.track),
+            self.clear_px[rows],
             self.notes,
         )
 
@@ -149,6 +152,7 @@ def traits_of(root: Path, record: DatasetRecord, fragments: Iterable[pa.Table]) 
         categories={"person": Category.of(person), **samples.categories},
         known=known,
         track=Category.of(samples.track),
+        clear_px=np.asarray(samples.rows["picture_clear_px"].to_numpy(), np.float64),
         notes=(*notes, *unfinished),
     )
 

@@ -1,4 +1,4 @@
-"""What a build says about samples that look ungraded or drawn."""
+"""What a build says about samples that look ungraded, squeezed or drawn."""
 
 from dataclasses import replace
 
@@ -8,6 +8,7 @@ from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import SiglipConfig, SiglipModel
 
 from faceloom.building._drawn import drawn_lines
+from faceloom.building._squeezed import squeezed_lines
 from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
@@ -20,6 +21,16 @@ from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import write_whole_dataset
 
 CLIPS = [Clip("set", f"{number}.mp4", f"/{number}.mp4") for number in range(8)]
+
+
+def test_squeezed_and_stretched_samples_are_counted(tmp_path):
+    rows = [Decision(CLIPS[at], Kept(), {"picture_face_stretch": each}) for at, each in enumerate((0.9, 0.67, 1.5))]
+    rejected = replace(rows[1], clip=CLIPS[3], outcome=Rejected("yaw", 50, 45))
+    write_whole_dataset(tmp_path / "some", [[rejected], rows])
+    write_whole_dataset(tmp_path / "unmeasured", [[replace(rows[1], statistics={})]])
+    (told,) = squeezed_lines(tmp_path / "some")
+    assert "in 2 samples, for example in 1.mp4" in told
+    assert not list(squeezed_lines(tmp_path / "unmeasured"))
 
 
 def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):

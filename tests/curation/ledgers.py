@@ -12,7 +12,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
-from faceloom.curation.rules.statistics import STATISTICS
+from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.curation.rules.table import first_failure
 from faceloom.shards._format.storage import make_folder
 from faceloom.shards._format.writer import write_layer
@@ -78,7 +78,8 @@ def write_whole_dataset(root: Path, blocks: Sequence[Sequence[Decision]]) -> Dat
         encoded = [(key, {name: encode_field(name, value) for name, value in s.items()}) for key, s in samples]
         shards.append(write_layer(root, part, "base", encoded))
         write_telemetry(root, part, block)
-        write_fragment(root, part, block, "the-run")
+        added = sorted({name for each in block for name in each.statistics if name.startswith("picture_")})
+        write_fragment(root, part, block, "the-run", [Statistic(name, "", "window", "") for name in added])
     fragments = [ledger_path(root, part).read_bytes() for part in range(len(blocks))]
     config = CONFIG.model_dump(mode="json")
     config["run"] = {"block_clips": len(blocks[0]), "all_statistics": False}

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 from faceloom._review.doubt import Doubts
+from faceloom.building._recipe import Recipe
 from faceloom.curation.config import CurationConfig
 
 
@@ -20,3 +21,14 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
     assert doubts.words(0) is None
     assert doubts.words(2) == ("face too small", f"face_height_px is {least_px + 5:.0f}, rejected below {least_px:.0f}")
     assert doubts.words(3)[0] == "head turned to the side"
+
+
+def test_a_build_doubts_a_poor_picture_but_not_a_face_with_little_contrast():
+    statistics = {
+        "picture_blur_px": np.array([3.1, 1, 1]),
+        "picture_compression": np.array([0.3, 0.8, 0.3]),
+        "sharpness": np.array([400, 400, 40.0]),
+    }
+    doubts = Doubts.of(statistics, 3, Recipe().settings())
+    assert [doubts.words(row)[0] for row in (0, 1)] == ["face blurred or enlarged", "face spoilt by compression"]
+    assert doubts.share[2] == 0

@@ -17,6 +17,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.signatures import Signature, write_signatures
 from faceloom.shards._format.worse_copies import base_of, left_out, read_copies
 from faceloom.shards._matching.best_copies import choose_best_copies
+from faceloom.shards._matching.tracks import EXTRACT
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.reader import ShardedDataset
@@ -34,7 +35,7 @@ TALK = clip(np.random.default_rng(0), 40)
 FACE = (0.2, 0.2, 0.6, 0.7)
 
 
-def video(name, shows=(0, 12), windows=(0.5,), *, of=TALK, px=300, fps=30, rejected=(), at_s=0, licence="CC0"):
+def video(name, shows=(0, 12), windows=(0.5,), *, of=TALK, px=300, fps=30, rejected=(), at_s=0, licence="CC0", clear=0):
     """Rows and signature of a clip that ``shows`` these seconds of ``of``, from ``at_s`` in its file on.
 
     ``windows`` of 5 s begin at these seconds of ``of``. So do the gaps that are ``rejected``.
@@ -48,7 +49,9 @@ def video(name, shows=(0, 12), windows=(0.5,), *, of=TALK, px=300, fps=30, rejec
         sample = clips[windows.index(start)].clip_id if start in windows else None
         fate = ("kept", None) if sample else ("rejected", "yaw") if start in rejected else ("unused", "leftover")
         stretches.append(Stretch(0, start + shift, stop + shift, *fate, sample=sample, face=FACE))
-    statistics = {"face_height_px": px, "source_fps": fps, "sharpness": 200}
+    statistics = {"face_height_px": px, "source_fps": fps, "sharpness": 200} | (
+        {"picture_clear_px": clear} if clear else {}
+    )
     rows = [Decision(each, Kept(), statistics, track=whole.clip_id, lane=0) for each in clips]
     further = [replace(row, of_clip=whole.clip_id, window=number) for number, row in enumerate(rows[1:], 1)]
     noise = np.random.default_rng(hashlib.sha256(name.encode()).digest()[0])
@@ -90,6 +93,10 @@ OTHER = video("other.mp4", (20, 32), (21,))
     ("better", "other"),
     [
         ({}, {"px": 180}),
+        ({"clear": 150}, {"px": 600, "clear": 153}),  # enlarged
+        ({"clear": 150}, {"px": 180, "clear": 110}),
+        ({"clear": 150}, {"clear": 140}),
+        ({}, {"px": 180, "clear": 110}),
         ({}, {"fps": 15}),
         ({}, {"px": 450, "fps": 15}),
         ({"fps": 60}, {"px": 310}),
@@ -101,6 +108,14 @@ def test_size_and_frame_rate_decide_in_any_order(tmp_path, better, other):
     videos = video("z.mp4", **better), video("a.mp4", **other), OTHER
     assert worse(built(tmp_path / "one", *videos)) == [("a.mp4", "z.mp4")]
     assert worse(built(tmp_path / "two", *videos[::-1])) == [("a.mp4", "z.mp4")]
+
+
+def test_a_catalogue_from_before_the_measure_picture_still_serves(tmp_path, monkeypatch):
+    older = replace(EXTRACT, make=lambda *block: EXTRACT.make(*block).drop_columns("clear_px"))
+    monkeypatch.setattr("faceloom.shards._matching.search.EXTRACT", older)
+    monkeypatch.setattr("faceloom.shards._format.catalogue.LEAST_BLOCKS", 1)
+    monkeypatch.setattr("faceloom.shards._matching.search.map_tasks", lambda work, jobs, _: map(work, jobs))
+    assert worse(built(tmp_path / "set", CAMERA, PROXY)) == [("a_proxy.mp4", "camera.mp4")]
 
 
 def test_frames_that_repeat_do_not_count(tmp_path, monkeypatch):

@@ -64,6 +64,12 @@ def small(tmp_path):
     return tmp_path / "small"
 
 
+def test_take_prefers_the_clearest_face_of_each_source(tmp_path):
+    rows = [{"source_key": "ab"[n // 8], "picture_clear_px": 20 * 1.25**n if n else None} for n in range(16)]
+    for seed in range(3):
+        assert chosen(traits(tmp_path, rows), take="2samples", seed=seed) == {"7", "15"}
+
+
 def test_a_sample_lasts_as_its_stretch_its_export_its_span_or_its_frames(tmp_path):
     stretches = [{"t0_s": 1.0, "t1_s": 4.5, "sample": "1"}, {"t0_s": 4.5, "t1_s": 9.0}]
     rows = [

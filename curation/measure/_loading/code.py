@@ -23,6 +23,7 @@ READY = {
     "words": "faceloom.curation.measure.words:Words",
     "transcript": "faceloom.curation.measure._transcript:Transcription",
     "speaker": "faceloom.curation.measure._speaker:Speaker",
+    "picture": "faceloom.curation.measure._picture:Picture",
     "acoustics": "faceloom.curation.measure._acoustics:Acoustics",
     "company": "faceloom.curation.measure._company:Company",
     "cover": "faceloom.curation.measure._cover:Cover",

@@ -88,7 +88,9 @@ def feature_bytes(config: CurationConfig) -> int:
 
 def uncounted(config: CurationConfig) -> Iterator[str]:
     """The networks and measures of ``config`` whose costs are not known."""
-    counted = {"acoustics", "company", "cover", "speaker"} | ({"transcript"} if _whisper_of(config) else set())
+    counted = {"acoustics", "company", "cover", "picture", "speaker"} | (
+        {"transcript"} if _whisper_of(config) else set()
+    )
     yield from (f"the measure {name}" for name in config.measures if name not in counted)
     used = {
         "SMIRK": config.landmarks.backend == "smirk",

@@ -1,0 +1,104 @@
+"""The measure ``picture``, on a face that its network was not fitted to, with faults of known size."""
+
+from itertools import islice
+
+import av
+import cv2
+import numpy as np
+import pytest
+import torch
+
+from bench.picture.examples import make_examples
+from bench.picture.fitting import fit, make_network
+from faceloom import Window
+from faceloom.building._recipe import Recipe
+from faceloom.curation._networks.picture_network import normalise, run_network
+from faceloom.curation.measure._loading.own import Ready
+from faceloom.curation.measure._picture import Picture, measure_stretch
+from faceloom.curation.rules.table import first_failure
+from faceloom.landmarks.geometry import read_geometry
+from faceloom.landmarks.landmarker import Landmarker
+from tests import fetched, videos
+
+PICTURE = Ready(Picture().using(Picture().load("cpu")), "picture_")
+
+
+class Still(Window):
+    fps, length = 1.0, 1
+
+    def __init__(self, frame, points):
+        self.frame, self.points = frame.clip(0, 255).astype(np.uint8), points * frame.shape[1::-1]
+
+    def audio(self):
+        return None
+
+    def _frames(self, at):
+        return [self.frame]
+
+    def _landmarks(self, at):
+        return self.points[None]
+
+
+def read(path):
+    with av.open(str(path)) as container:
+        return videos.to_arrays(islice(container.decode(video=0), 8))
+
+
+def scale(frame, by):
+    return cv2.resize(frame, None, fx=by, fy=by, interpolation=cv2.INTER_AREA if by < 1 else cv2.INTER_CUBIC)
+
+
+def judge(frame, points):
+    broken = first_failure(PICTURE(Still(frame, points)), Recipe().settings())
+    return broken and broken.rule
+
+
+@pytest.fixture(scope="module")
+def frames():
+    return read(fetched.model("demo/woman.mp4"))
+
+
+@pytest.fixture(scope="module")
+def points(frames, task_file):
+    return Landmarker(task_file).faces(frames[-1], (0, 0, *frames[-1].shape[1::-1]))[0].points[:, :2]
+
+
+@pytest.mark.parametrize("by", [0.25, 0.4, 0.6])
+def test_detail_is_that_of_the_smallest_size_whatever_follows(frames, points, by):
+    small = scale(frames[-1], by)
+    large = scale(small, 3)
+    for shown in (small, large, large / 3, large / 2 + 100, np.random.default_rng(0).normal(large, 5)):
+        found = PICTURE(Still(shown, points))["picture_detail_px"]
+        assert found == pytest.approx(np.ptp(points[:, 1]) * len(small), rel=0.3)
+
+
+def test_blur_and_darkness_have_their_own_reasons(frames, points):
+    frame, blurred = frames[-1], cv2.GaussianBlur(frames[-1], (0, 0), 4)
+    for good in (frame, frame / 3, scale(frame, 0.3), scale(frame, 3)):
+        assert judge(good, points) is None
+    for soft in (blurred, np.random.default_rng(0).normal(blurred, 5), scale(scale(frame, 0.2), 5)):
+        assert judge(soft, points) == "picture_soft"
+    assert judge(frame / 8, points) == judge(0 * frame, points + 0.6) == "picture_dark"
+
+
+@pytest.mark.parametrize(("crf", "rule"), [(28, None), (48, "picture_blocky")])
+def test_a_clean_copy_at_another_size_does_not_hide_blocks(frames, points, tmp_path, crf, rule):
+    frame = read(videos.write(tmp_path / "a.mp4", frames, options={"crf": str(crf)}))[-1]
+    (copy,) = read(videos.write(tmp_path / "b.mp4", [scale(frame, 1.5)], options={"crf": "16"}))
+    assert judge(frame, points) == judge(copy, points) == rule
+
+
+def test_a_turned_head_is_not_squeezed(task_file):
+    canonical = read_geometry(task_file)
+    turned = (canonical.vertices @ cv2.Rodrigues(np.array([0.2, 0.7, 0.3]))[0])[None, :, :2] + 50
+    assert [measure_stretch(turned * (by, 1), canonical) for by in (1, 0.56)] == pytest.approx([1, 0.56])
+
+
+def test_a_new_fit_runs_as_it_does_in_torch(frames, points):
+    grey = cv2.cvtColor(frames[-1], cv2.COLOR_RGB2GRAY)
+    patches, targets = zip(*make_examples(grey, points * grey.shape[::-1], np.random.default_rng(0)), strict=True)
+    seen, network = np.array([*map(normalise, patches)]), make_network()
+    weights = fit(seen, np.float32(targets), steps=2)
+    network.load_state_dict({name: torch.tensor(values) for name, values in weights.items()})
+    expected = network(torch.tensor(seen[:1, None]))[0].tolist()
+    assert run_network(weights, patches[0]) == pytest.approx(expected, abs=1e-4)
