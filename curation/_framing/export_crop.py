@@ -62,6 +62,8 @@ class ExportConfig(Section):
     """The rate of those frames."""
     video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
     """How the videos of these sizes are compressed."""
+    even_steps: bool = Field(False, exclude_if=lambda even: not even)
+    """Whether a frame of these videos that falls between two of the source is interpolated, instead of being the nearer."""
 
 
 class Place(NamedTuple):

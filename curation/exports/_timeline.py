@@ -1,5 +1,6 @@
 """Finds a sample in its source again: its frames, its crop and its audio file."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,13 +12,15 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _Sources
 from faceloom.curation.footage._combing.repair import Combing
+from faceloom.curation.footage._interpolation import interpolated
 from faceloom.curation.footage._sizes import same_shape
 from faceloom.curation.footage.containers import Clock, _pictures, open_footage, packets_of
-from faceloom.curation.footage.video import Probe, _part_at, sample_indices
+from faceloom.curation.footage.video import FrameReader, Probe, _part_at, sample_indices
 from faceloom.curation.manifest.clips import Clip
 from faceloom.shards.schema import WIDTH
 
 _MOVED_S = 0.001
+_ALIKE = 0.1  # frames; so near to a frame of the source, that frame is sharper and as good
 
 
 class UnfitError(Exception):
@@ -92,6 +95,16 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     if len(shown) < frames:
         raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
     return probed._combing.respace(shown, probed.pts_s, fps) if probed._combing else np.asarray(shown)
+
+
+def read_evenly(probed: Probe, shown: NDArray[np.int64], fps: int) -> Iterator[np.ndarray]:
+    """In place of the frames ``shown``, the pictures at the very instants of a video at ``fps``; uint8 RGB ``[H, W, 3]``."""
+    if probed._combing and "r" in probed._combing.letters:  # a telecined film was not shot at the times of its frames
+        return FrameReader(probed).frames(shown)
+    every = np.arange(shown[0], shown[-1] + 1)  # a frame beyond may belong to another shot
+    places = np.interp(probed.pts_s[shown[0]] + np.arange(len(shown)) / fps, probed.pts_s[every], every - shown[0])
+    places = np.where(np.abs(places - places.round()) <= _ALIKE, places.round(), places)
+    return interpolated(FrameReader(probed).frames(every), places)
 
 
 def window_of(meta: dict[str, Any]) -> CropWindow:

@@ -30,6 +30,7 @@ from faceloom.curation.exports._timeline import (
     UnfitError,
     as_curated,
     on_timeline,
+    read_evenly,
     shown_frames,
     sound_start_s,
     window_of,
@@ -153,6 +154,7 @@ class ClipCutter:
         self._sources, self._drivers = _Sources(storage), _Sources(storage)
         self._shapes, self._earlier, self._max_repeated_share = shapes, earlier, max_repeated_share
         self._compression = _USUAL if shapes is None else shapes.wanted.video
+        self._even = shapes is not None and shapes.config.export.even_steps
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
         self._poses = Poses() if _has_skeleton(target) else None
@@ -312,6 +314,7 @@ class ClipCutter:
             "face": [take.landmarks, take.landmarks_s, take.meta["source_wh"]] if len(parts) > 1 else None,
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
             **({"combing": probed._combing} if probed._combing else {}),
+            **({"even_steps": True} if self._even else {}),
         }
         paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track))
@@ -328,7 +331,7 @@ class ClipCutter:
             video = stack.enter_context(self._video("video", kept, track, rate))
             face = stack.enter_context(self._video("face", kept)) if "face" in target.parts else None
             faces = Counter(self._begun_later(take, target.delay))
-            for number, frame in enumerate(FrameReader(take.probed).frames(take.shown)):
+            for number, frame in enumerate(self._read(take)):
                 if number < take.frames:
                     video.add(render_window(frame, take.crop, self._compression.quick))
                 if body is not None:
@@ -338,6 +341,11 @@ class ClipCutter:
                         face.add(cut_face(frame, boxes[number]))
         if body is not None:
             self._write_skeleton(take, body.points()[self._begun_later(take, target.delay)])
+
+    def _read(self, take: _Take) -> Iterator[np.ndarray]:
+        if self._even:
+            return read_evenly(take.probed, take.shown, self._target.fps)
+        return FrameReader(take.probed).frames(take.shown)
 
     def _begun_later(self, take: _Take, delay: int) -> list[int]:
         """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
