@@ -9,6 +9,7 @@ curate:
     decomb: true                 # default false; combing is found in the picture
   edits:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
+    recheck: true                # default false; a jolt, a lost frame or a key frame is no cut
   character:
     each: true                   # default false; every person gets a lane
     min_face_px: 76              # default 64; about 90 px from chin to hairline

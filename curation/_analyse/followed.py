@@ -16,8 +16,10 @@ from faceloom.curation._vision.edits import EditConfig, find_edits
 from faceloom.curation._vision.grading import looks_ungraded
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation._vision.passers import find_passers
+from faceloom.curation._vision.rechecks import Recheck
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
+from faceloom.curation._vision.steps import Steps
 from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
@@ -61,12 +63,15 @@ class FollowedClip:
         return stretches(self.track.record.found & self.clear, self.track.starts | edges, max_gap)
 
 
-def split_at_edits(clip: FollowedClip, config: EditConfig) -> FollowedClip:
+def split_at_edits(clip: FollowedClip, config: EditConfig, steps: Steps | None = None) -> FollowedClip:
     """``clip`` with a new shot after each jump cut, and in each frame of a flash or transition, if they are searched for."""
     if clip.changes is None or not config.find:
         return clip
-    track = clip.track
-    found = find_edits(clip.changes, clip.sampling.times_s, clip._per_frame.boxes, clip.census.content, config)
+    track, times_s, faces = clip.track, clip.sampling.times_s, clip._per_frame.boxes
+    if steps is None:
+        found = find_edits(clip.changes, times_s, faces, clip.census.content, config)
+    else:
+        found = Recheck(clip.changes, steps, clip.census.content).find_edits(times_s, faces, config)
     new = sum(not track.starts[start:stop].any() for start, stop in runs_of(found))
     return replace(clip, track=replace(track, starts=track.starts | found, cuts=track.cuts + new))
 

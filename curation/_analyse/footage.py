@@ -3,7 +3,9 @@
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import cache, cached_property
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -24,6 +26,7 @@ from faceloom.curation._analyse.tables import (
     PANELS,
     PHOTO_DISTANCES,
     SHOTS,
+    STEPS,
     TRACKS,
 )
 from faceloom.curation._analyse.tools import FaceTools
@@ -38,7 +41,9 @@ from faceloom.curation._vision.lettering import follow_lettering
 from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
+from faceloom.curation._vision.rechecks import Recheck
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder
+from faceloom.curation._vision.steps import StepFinder, Steps
 from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader
@@ -62,6 +67,7 @@ class Footage:
         """``whole`` reads the whole part, and ``reader`` the current shot."""
         self._was_transparent = False
         self._watcher, self._corners = ChangeFinder(self._size), EmblemFinder(self._size)
+        self._stepper = StepFinder(self._watcher) if config.edits.find and config.edits.recheck else None
 
     @property
     def transparent(self) -> bool:
@@ -82,12 +88,21 @@ class Footage:
             return find_shots(frames, sampling.fps, config)
 
         with self._clock.step("shots"):
-            return self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
+            spans = self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
+        # Each frame of a dissolve is a span, and changes too little to be confirmed.
+        cuts = [at for (start, at), (_, stop) in pairwise(spans) if min(at - start, stop - at) > 1]
+        false = self._refute(cuts, sampling)
+        return [*pairwise([0, *(stop for _, stop in spans if stop not in false)])]
 
     @cached_property
     def changes(self) -> Changes | None:
         """Those of every source frame of the part; None if the settings need none."""
         return self._of_every_frame(CHANGES, self._watcher.changes) if self._watches else None
+
+    @cached_property
+    def steps(self) -> Steps | None:
+        """The steps of the part that may be edits; None without ``edits.recheck``."""
+        return None if self._stepper is None else self._of_every_frame(STEPS, self._stepper.steps)
 
     @cached_property
     def _emblems(self) -> Overlays:
@@ -240,7 +255,16 @@ class Footage:
         if self.store.reused and self.store.computed == computed:
             # Nothing was decoded. The measures of new windows can still share one pass.
             self.reader._expect(set(sampling.indices.tolist()))
-        return seen
+        false = self._refute(seen.cuts, sampling, panel)
+        return replace(seen, cuts=[at for at in seen.cuts if at not in false])
+
+    def _refute(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
+        """The ``cuts``, as frames of ``sampling``, that ``edits.recheck`` finds to be none."""
+        if not cuts or self.steps is None or self.changes is None:
+            return set()
+        recheck = Recheck(self.changes, self.steps, panel or (0, 0, *self._size))
+        with self._clock.step("shots"):
+            return {at for at in cuts if not recheck.confirms_cut(sampling.times_s[at - 1], sampling.times_s[at])}
 
     @property
     def _size(self) -> tuple[int, int]:
@@ -255,6 +279,8 @@ class Footage:
     def _watched(self) -> Iterator[np.ndarray]:
         def watch(time_s: float, grey: np.ndarray) -> None:
             self._watcher.add(time_s, grey)
+            if self._stepper is not None:
+                self._stepper.add(grey, is_key=self.whole._watches_key)
             self._corners.add(time_s, grey)
 
         return self.whole._frames_watched(self.part.sampling.indices, self._watcher.shape, watch)

@@ -14,6 +14,7 @@ from faceloom.curation._analyse.track import Sightings
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
 from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.steps import MAPS, Steps
 from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.footage.video import Probe
 from faceloom.landmarks.face_networks import Detection
@@ -99,6 +100,32 @@ CHANGES: Table[Changes] = Table(
     {"times_s": _DOUBLES, **_SIZE, "rows": pa.int32(), "columns": pa.int32(), "change": _BYTES, "surprise": _BYTES},
     _encode_changes,
     _decode_changes,
+)
+
+
+def _encode_steps(steps: Steps) -> Row:
+    rows, columns = steps.maps.shape[2:]
+    return {**vars(steps), "rows": rows, "columns": columns, "maps": steps.maps.astype(np.float32)}
+
+
+def _decode_steps(row: Row) -> Steps:
+    maps = row["maps"].reshape(-1, MAPS, row["rows"], row["columns"]).astype(np.float16)
+    return Steps(row["times_s"], maps, row["suspects"].reshape(-1, 3), row["keys"])
+
+
+STEPS: Table[Steps] = Table(
+    "steps",
+    1,
+    {
+        "times_s": _DOUBLES,
+        "rows": pa.int32(),
+        "columns": pa.int32(),
+        "maps": _FLOATS,
+        "suspects": _INTS,
+        "keys": _FLAGS,
+    },
+    _encode_steps,
+    _decode_steps,
 )
 
 _FACE = pa.struct(

@@ -78,8 +78,7 @@ class ChangeFinder:
         self._size, self._grid = size, (max(1, round(size[0] * scale)), max(1, round(size[1] * scale)))
         self.shape = self._grid[0] * _CELL_PX, self._grid[1] * _CELL_PX
         self._times_s: list[float] = []
-        self._change: list[np.ndarray] = []
-        self._surprise: list[np.ndarray] = []
+        self._cells: list[tuple[np.ndarray, np.ndarray]] = []
         self._last: np.ndarray | None = None
         self._before = self._now = np.zeros((self.shape[1] // 2, self.shape[0] // 2), np.float32)
 
@@ -90,17 +89,20 @@ class ChangeFinder:
         """Add the next frame, uint8 ``[h, w]``."""
         smooth = np.asarray(cv2.pyrDown(grey.astype(np.float32)))  # without grain, and the encoder's noise
         if self._last is not None:
-            self._measure(smooth - self._last)
+            after = smooth - self._last
+            self._cells.append(self._measure(after))
+            self._before, self._now = self._now, after
         self._last = smooth
         self._times_s.append(time_s)
 
-    def changes(self) -> Changes:
-        """Those of all frames that were added, of which there must be one. Ends the search."""
-        self._measure(np.zeros_like(self._now))
-        return Changes(np.array(self._times_s), self._size, np.stack(self._change), np.stack(self._surprise))
+    def changes(self, last: int | None = None) -> Changes:
+        """Those of all frames that were added, of which there must be one; or of so many ``last`` ones."""
+        first = 0 if last is None else len(self) - last
+        change, surprise = zip(*self._cells[first:], self._measure(np.zeros_like(self._now)), strict=True)
+        return Changes(np.array(self._times_s[first:]), self._size, np.stack(change), np.stack(surprise))
 
-    def _measure(self, after: np.ndarray) -> None:
-        """Fit the current difference with its two neighbours, in each cell by least squares, and move on."""
+    def _measure(self, after: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+        """Change and surprise: the current difference is fitted with its two neighbours, in each cell by least squares."""
         before, now = self._before, self._now
         products = np.vstack([now * now, now * before, now * after, before * before, before * after, after * after])
         columns, rows = self._grid
@@ -111,9 +113,7 @@ class ChangeFinder:
         b = np.clip((nb * (aa + ridge) - na * ba) / determinant, 0, _MOST_WEIGHT)
         a = np.clip((na * (bb + ridge) - nb * ba) / determinant, 0, _MOST_WEIGHT)
         left = nn - 2 * (b * nb + a * na - a * b * ba) + b * b * bb + a * a * aa
-        self._change.append(_stored(nn))
-        self._surprise.append(_stored(np.clip(left, 0, nn)))
-        self._before, self._now = now, after
+        return _stored(nn), _stored(np.clip(left, 0, nn))
 
 
 def _stored(squares: np.ndarray) -> np.ndarray:

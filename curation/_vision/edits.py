@@ -27,6 +27,9 @@ class EditConfig(Section):
     """Minimum change of two thirds of the picture in a flash or transition, in grey levels per frame at 30 fps."""
     min_burst_ratio: float = Field(4.0, gt=0)
     """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
+    recheck: bool = Field(False, exclude_if=lambda recheck: not recheck)
+    """With ``find``: whether optical flow tells cuts and transitions from jolts, pans, lost frames, key frames, captions and
+    steps of the exposure. A fitted model then finds the jump cuts, and ``min_jump`` applies to wipes only."""
 
 
 _HEAD, _BODY = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])
@@ -51,16 +54,9 @@ def find_edits(
     ``faces[T, 4]`` are the boxes of a face (x0, y0, x1, y1; NaN without it) in the ``picture``, both in source px.
     """
     changes = changes.between(times_s[0], times_s[-1])
-    following = np.minimum(times_s.searchsorted(changes.times_s), len(times_s) - 1)
-    scores = jump_scores(changes, faces[following])
-    wiped = jump_scores(changes, faces[following], _WIPE_S)
-    within = _bursts(changes, picture, config)
-    for start, stop in runs_of(wiped >= _WIPE * config.min_jump):
-        within[start:stop] |= scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
-    found = np.zeros(len(times_s), bool)
-    found[following[within | (scores >= config.min_jump)]] = True
-    found[0] = False
-    return found
+    faces = faces[times_s.searchsorted(changes.times_s)]
+    found = _bursts(changes, picture, config) | _wipes(changes, faces, config)
+    return _mark_following(changes.times_s[found | (jump_scores(changes, faces) >= config.min_jump)], times_s)
 
 
 def jump_scores(changes: Changes, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:
@@ -102,16 +98,38 @@ def excess(changes: Changes) -> Iterator[tuple[slice, np.ndarray]]:
         yield slice(start, start + _BLOCK), found[start - first :][:_BLOCK]
 
 
+def wide_change(changes: Changes, picture: Region) -> np.ndarray:
+    """The change that two thirds of the ``picture`` reach, in grey levels per frame at 30 fps; ``[N]``."""
+    x, y, width, height = picture
+    rows, columns = changes.cells(Box(x, y, x + width, y + height))
+    return levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2))) * max(1.0, changes.fps / 30)
+
+
 def _near(changes: Changes) -> int:
     return max(_LEAST_NEAR, round(_NEAR_S * changes.fps))
 
 
+def _mark_following(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
+    found = np.zeros(len(times_s), bool)
+    found[times_s.searchsorted(edits_s)] = True
+    found[0] = False
+    return found
+
+
+def _wipes(changes: Changes, faces: np.ndarray, config: EditConfig) -> np.ndarray:
+    """The frames in which head and body jump piece by piece; ``[N]``."""
+    wiped = jump_scores(changes, faces, _WIPE_S)
+    found = np.asarray(wiped >= _WIPE * config.min_jump)
+    if found.any():
+        scores = jump_scores(changes, np.where(found[:, None], faces, np.nan))
+        for start, stop in runs_of(found):
+            found[start:stop] = scores[start:stop].max() < 0.5 * wiped[start:stop].max()  # else it is one jump
+    return found
+
+
 def _bursts(changes: Changes, picture: Region, config: EditConfig) -> np.ndarray:
     """The frames in which most of the ``picture`` changes far more than usual, with those that lead in and out; ``[N]``."""
-    x, y, width, height = picture
-    rows, columns = changes.cells(Box(x, y, x + width, y + height))
-    fps = changes.fps or 30.0
-    middle = levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2))) * max(1.0, fps / 30)
+    middle, fps = wide_change(changes, picture), changes.fps or 30.0
     reach, found = round(_USUAL_S * fps), np.zeros(len(middle), bool)
     for start, stop in runs_of(middle >= _TAIL * config.min_burst):
         for at in start + np.flatnonzero(middle[start:stop] >= config.min_burst):

@@ -473,6 +473,7 @@ class FrameReader:
         self._half_s = 0.5 / probed.fps if probed.fps else 0.5
         self._kept: dict[int, av.VideoFrame] = {}
         self._expected: set[int] = set()
+        self._watches_key = False  # whether the frame that is being watched is a key frame
         self._in_rgb = RgbConverter()
         # As frames are decoded, which is how they are kept: 1.5 for 4:2:0 in 8 bits, twice that in 10 bits.
         self._bytes_per_px = av.VideoFormat(probed.pixel_format).padded_bits_per_pixel / 8
@@ -521,6 +522,7 @@ class FrameReader:
             if self._probe._lookout is not None:
                 self._probe._lookout(index, frame)
             small = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
+            self._watches_key = bool(frame.key_frame)
             watch(float(self._probe.pts_s[index]), self._upright(small.to_ndarray()))
             if index in repeats:
                 if keeps:

@@ -235,6 +235,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("export.frames", "export.fps"), "measurement", "decides how long windows are", _measured_from("window")),
     Effect(("listing",), "sample", "decides which files are footage"),
     Effect(("beside",), "sample", "decides whether files beside a video give its caption, licence and address"),
+    Effect(("export.even_steps",), "sample", "decides whether frames of exported clips are interpolated"),
     Effect(("export.video",), "sample", "decides how exported clips are compressed"),
     Effect(
         ("export.sizes", "export.framing", "export.seconds"),

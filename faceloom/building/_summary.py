@@ -17,6 +17,7 @@ from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._setup import Setup
 from faceloom.building._squeezed import squeezed_lines
+from faceloom.building._uneven import uneven_lines
 from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._other_voices import samples_with_other_voice
@@ -70,6 +71,7 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     )
     picture = [*looks, *drawn_lines(dataset, setup.config)]
     audio = [*audio, *describe_music(dataset, setup.config)]
+    picture += remember(dataset, "steps", lambda: [*uneven_lines(dataset, setup.config.export)])
     not_reused = setup.earlier.notes_on_left() if setup.earlier else []
     return SampleNotes(voices, picture, audio, list(setup.prompts.lines()), not_reused)
 

@@ -22,6 +22,8 @@ def uneven_lines(dataset: Path, export: ExportConfig) -> Iterator[str]:
     for batch in Fragments(dataset).batches(["outcome", "source_key", "source_fps"]):
         kept = batch.filter(pc.equal(batch["outcome"], "kept"))
         samples += len(kept)
+        if "source_fps" not in kept.column_names:
+            continue
         step = np.asarray(kept["source_fps"], float) / export.fps
         longer = step % 1  # the share of the steps that are rounded up
         if len(found := kept.filter((step > 1) & (np.sqrt(longer * (1 - longer)) > _MOST_SPREAD * step))):
