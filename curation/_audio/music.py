@@ -30,7 +30,9 @@ def score_music(audio: np.ndarray, weights: Mapping[str, np.ndarray]) -> float:
     def apply(name: str, values: np.ndarray) -> np.ndarray:
         return np.asarray(values @ weights[name][:-1] + weights[name][-1])
 
-    pooled = apply("frame", find_cues(audio)).clip(0).mean(axis=0)
+    # Whether a short note counts as held depends on where the frames begin.
+    cues = np.vstack([find_cues(audio[start:]) for start in (0, _FRAME // 6, _FRAME // 3)])
+    pooled = apply("frame", cues).clip(0).mean(axis=0)
     logit = apply("score", apply("clip", pooled).clip(0))[0]
     return float(1 + np.tanh(logit / 2)) / 2
 
