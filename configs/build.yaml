@@ -19,6 +19,7 @@ curate:
     max_passer_share: 0.02       # default none
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
+    thorough: true               # default false; also brief captions, stickers and borders
   crop:
     search: true                 # default false; the crop that shows least of other people and of doubtful overlays
     max_upscale: 1.5             # default 1.333; for sources just below 360p, and to leave something out

@@ -50,7 +50,8 @@ def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
 
 
 def _overlay_weights(config: CurationConfig) -> dict[str, str]:
-    return {TEXT_FILES[0]: "overlays.find"} if config.overlays.find else {}
+    people = {SEGMENTATION_FILE: "overlays.thorough"} if config.overlays.thorough else {}
+    return {TEXT_FILES[0]: "overlays.find", **people} if config.overlays.find else {}
 
 
 def _embeds(config: CurationConfig) -> bool:

@@ -38,7 +38,8 @@ from faceloom.curation._vision.emblems import EmblemFinder
 from faceloom.curation._vision.foreground import dark_foreground
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.lettering import follow_lettering
-from faceloom.curation._vision.overlays import Overlays, look_positions, overlays_of
+from faceloom.curation._vision.overlay_search import choose_views
+from faceloom.curation._vision.overlays import Overlays, find_pop_ups, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
 from faceloom.curation._vision.panels import panel_of
 from faceloom.curation._vision.rechecks import Recheck
@@ -203,12 +204,13 @@ class Footage:
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
+        thorough = ["thorough", 1] if self._config.overlays.thorough else []
 
         def find() -> Overlays:
             assert self._tools is not None
-            assert self._tools._lettering is not None
-            times_s = sampling.times_s
-            at = look_positions(times_s, changes, [box for present in faces for box in present])
+            times_s, search = sampling.times_s, self._tools._overlays if thorough else None
+            everybody = [box for present in faces for box in present]
+            at = choose_views(times_s) if search else look_positions(times_s, changes, everybody)
             near = [faces[int(np.abs(looks.times_s - time_s).argmin())] for time_s in times_s[at]]
             dark: list[Box | None] = []
 
@@ -217,15 +219,20 @@ class Footage:
                     dark.append(dark_foreground(frame, present))
                     yield frame
 
-            lines = follow_lettering(frames(), near, self._tools._lettering)
-            found = overlays_of(lines, times_s[at], changes.between(times_s[0], times_s[-1]), near)
+            shot = times_s[at], changes.between(times_s[0], times_s[-1]), near
+            if search:
+                seen, popped = search.find(frames(), times_s[at], near), find_pop_ups(*shot)
+                found = Overlays(seen.sure + popped.sure, seen.doubtful + popped.doubtful)
+            else:
+                assert self._tools._lettering is not None
+                found = overlays_of(follow_lettering(frames(), near, self._tools._lettering), *shot)
             ends_s = times_s[[0, *at, -1]].tolist()
             found.doubtful.extend(TimedBox(box, ends_s[look], ends_s[look + 2]) for look, box in enumerate(dark) if box)
             return found
 
         inputs = [self._shown(sampling), faces, CHANGES.revision, [*map(sha256_of, _overlay_weights(self._config))]]
         with self._clock.step("overlays"):
-            found = self.store.get(OVERLAYS, inputs, find)
+            found = self.store.get(OVERLAYS, [*inputs, *thorough], find)
         return Overlays(found.sure + self._emblems.sure, found.doubtful + self._emblems.doubtful)
 
     def sightings(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from faceloom.curation._networks.text_networks import LineFinder, TextFinder
 from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation._vision.overlay_search import OverlaySearch
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, _served, built_in, own_measures
@@ -37,6 +38,7 @@ class FaceTools:
     _silhouettes: SilhouetteFinder | None = None
     _lettering: LineFinder | None = None
     _embedder: Embedder | None = None
+    _overlays: OverlaySearch | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig, _ask: Ask | None = None) -> "FaceTools":
@@ -58,8 +60,11 @@ class FaceTools:
         )
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
-        for name, key in _overlay_weights(config).items():
-            loaded["_lettering"] = LineFinder(model_path(name, key), key)
+        files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
+        if files and config.overlays.thorough:
+            loaded["_overlays"] = OverlaySearch(*files)
+        elif files:
+            loaded["_lettering"] = LineFinder(files[0], "overlays.find")
         if _embeds(config):
             loaded["_embedder"] = Embedder(config.people.model)
         return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)

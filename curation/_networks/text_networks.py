@@ -3,7 +3,9 @@
 They see and return what PaddleOCR gives and gets from them, without its pipeline.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import cv2
@@ -43,18 +45,23 @@ class Reading:
 
 
 class LineFinder:
-    """The detector alone. Raises :class:`UserError` that names ``wanted_by`` for a bad file."""
+    """The detector alone; in torch if ``quick``. Raises :class:`UserError` that names ``wanted_by`` for a bad file."""
 
-    def __init__(self, detector: Path, wanted_by: str) -> None:
-        self._detector = read_network(detector, wanted_by)
+    def __init__(self, detector: Path, wanted_by: str, *, quick: bool = False) -> None:
+        self._run: Callable[[np.ndarray], np.ndarray]
+        if quick:
+            from faceloom.curation._networks.quick_text import QuickDetector  # imports torch
+
+            self._run = QuickDetector(detector)
+        else:
+            self._run = partial(_forward, read_network(detector, wanted_by))
 
     def __call__(self, picture: np.ndarray, min_score: float) -> list[Line]:
         """As :meth:`TextFinder.lines`."""
         height, width = picture.shape[:2]
         padding = (0, -height % _STRIDE, 0, -width % _STRIDE)
         padded = cv2.copyMakeBorder(picture, *padding, cv2.BORDER_REPLICATE)
-        self._detector.setInput(_blob(padded))
-        likely = np.asarray(self._detector.forward(), np.float32)[0, 0, :height, :width]
+        likely = self._run(_blob(padded))[0, 0, :height, :width]
         found = []
         for contour in cv2.findContours((likely > _TEXT_PX).astype(np.uint8), cv2.RETR_EXTERNAL, cv2.CHAIN_APPROX_NONE)[
             0
@@ -97,8 +104,7 @@ class TextFinder:
         )
         blob = _blob(upright)
         blob = np.pad(blob, ((0, 0), (0, 0), (0, 0), (0, max(0, _NARROWEST - width))))
-        self._reader.setInput(blob)
-        said = np.asarray(self._reader.forward(), np.float32)[0]
+        said = _forward(self._reader, blob)[0]
         best = said.argmax(axis=1)
         new = (best != _BLANK) & (best != np.concatenate([[_BLANK], best[:-1]]))
         return Reading(int(new.sum()), float(said.max(axis=1)[new].mean()) if new.any() else 0.0)
@@ -111,6 +117,11 @@ def refuse_old_opencv(wanted_by: str) -> None:
             f"{wanted_by} needs OpenCV 5, and this is {cv2.__version__}; "
             "run `pip install --upgrade opencv-python`, or curate without it"
         )
+
+
+def _forward(network: cv2.dnn.Net, blob: np.ndarray) -> np.ndarray:
+    network.setInput(blob)
+    return np.asarray(network.forward(), np.float32)
 
 
 def _blob(picture: np.ndarray) -> np.ndarray:

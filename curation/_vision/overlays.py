@@ -25,6 +25,9 @@ class OverlayConfig(Section):
     find: bool = False
     """With ``character.each`` or ``window.tile``: whether shots are searched for captions, logos, banners, slides, inset
     pictures and blurred filler."""
+    thorough: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """With ``find``: whether two frames a second are searched, also for stickers and borders, and a fitted model tells
+    captions from text in the scene."""
     max_share: float = Field(0.0, ge=0, le=1)
     """Largest share of a crop that overlays may cover if no crop leaves them out. Signs and print on clothes do not count."""
 
@@ -114,6 +117,11 @@ def overlays_of(
             if _in_corner(line.box, changes.size):  # a logo often has an emblem beside its letters
                 found.doubtful.append(TimedBox(_with_margin(line.ground, line, _EMBLEM), t0_s, t1_s))
     return found
+
+
+def find_pop_ups(looks_s: np.ndarray, changes: Changes, faces: Sequence[Sequence[Box]]) -> Overlays:
+    """Only the pictures that pop up. The arguments are as for :func:`overlays_of`."""
+    return _Events(changes, looks_s, faces).pictures()
 
 
 class _Events:

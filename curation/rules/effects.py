@@ -161,7 +161,12 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("window", "clear_run_s", "single_run_s", "windows"),
         only=statistic("contested_share") > 0,
     ),
-    Effect(("overlays.find",), "measurement", "decides what a crop leaves out", stale=_measured_from("census")),
+    Effect(
+        ("overlays.find", "overlays.thorough"),
+        "measurement",
+        "decides what a crop leaves out",
+        stale=_measured_from("census"),
+    ),
     Effect(("shots", "edits"), "measurement", "decides where a shot ends", stale=_measured_from("track")),
     # Not for every clip: faceloom.curation._vision.leap_marks tells for which.
     Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),
