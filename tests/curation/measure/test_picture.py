@@ -15,7 +15,7 @@ from faceloom.building._recipe import Recipe
 from faceloom.curation._networks.picture_network import normalise, run_network
 from faceloom.curation.measure._loading.own import Ready
 from faceloom.curation.measure._picture import Picture, measure_stretch
-from faceloom.curation.rules.table import first_failure
+from faceloom.curation.rules.table import first_failure, rules_under
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from tests import fetched, videos
@@ -86,6 +86,13 @@ def test_a_clean_copy_at_another_size_does_not_hide_blocks(frames, points, tmp_p
     frame = read(videos.write(tmp_path / "a.mp4", frames, options={"crf": str(crf)}))[-1]
     (copy,) = read(videos.write(tmp_path / "b.mp4", [scale(frame, 1.5)], options={"crf": "16"}))
     assert judge(frame, points) == judge(copy, points) == rule
+
+
+def test_blocks_are_named_before_what_other_measures_see_in_them():
+    config = Recipe().settings()
+    others = {rule.value.name: 99.0 for rule in rules_under(config) if rule.name.startswith(("company_", "cover_"))}
+    assert first_failure(others, config)
+    assert first_failure(others | {"picture_compression": 0.9}, config).rule == "picture_blocky"
 
 
 def test_a_turned_head_is_not_squeezed(task_file):
