@@ -190,7 +190,7 @@ RULES: tuple[Rule, ...] = (
 
 def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
     """:data:`RULES`, then those of the measures that were added to ``config``."""
-    # A spoilt picture misleads the other measures, so its reason comes first.
+    # A spoilt picture may mislead the other measures, so its reason comes first.
     ordered = sorted(declarations(config), key=lambda each: each.name != "picture" or bool(each.code))
     return RULES + tuple(
         _rule_of(limit, f"measures.{declared.name}", declared.column(""))
