@@ -204,7 +204,7 @@ class Footage:
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
-        thorough = ["thorough", 1] if self._config.overlays.thorough else []
+        thorough = ["thorough", 2] if self._config.overlays.thorough else []
 
         def find() -> Overlays:
             assert self._tools is not None

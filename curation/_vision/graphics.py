@@ -105,12 +105,12 @@ class _Span:
 
     def find_lone(self) -> Iterator[Mark]:
         """What is much crisper than all that stands around it."""
-        for least in (_EDGE, _CRISP):
+        for least in (_EDGE, _CLEAR, _CRISP):
             edges = self._standing & (self._strength >= least)
             for shape in self._split(edges, least):
                 inner, outer = (edges[_place(shape.box, 1, edges.shape, reach)] for reach in (0, _AROUND_PX))
                 is_alone = outer.sum() - inner.sum() <= _ALONE * (outer.size - inner.size)
-                is_drawn = shape.strength >= least + _CLEAR and self._change[shape.edges].mean() <= _EXACT
+                is_drawn = shape.strength >= 1.5 * least and np.median(self._change[shape.edges]) <= _EXACT
                 if is_alone and is_drawn and inner.size <= _LOGO * edges.size:
                     yield self._mark(shape, POSSIBLE)
 

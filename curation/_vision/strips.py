@@ -11,6 +11,7 @@ _STEP = 10  # levels, across two px
 _LONG = 0.35  # of the picture's short side
 _SMEAR_PX = 3
 _FLAT, _FLAT_SHARE = 1, 0.8  # levels, and the share of a line that is so near to its median
+_RINGING = 6  # levels: compression leaves no line of a thin strip flat
 
 
 def find_strips(first: np.ndarray, last: np.ndarray, faces: Sequence[Box]) -> Iterator[Box]:
@@ -32,5 +33,6 @@ def _find_level(first: np.ndarray, last: np.ndarray, faces: Sequence[tuple[float
         else:
             continue
         beyond = first[row, x : x + wide]
-        if np.mean(np.abs(beyond - np.median(beyond)) <= _FLAT) >= _FLAT_SHARE:
+        tolerance = _RINGING if box.height <= 4 * _SMEAR_PX else _FLAT
+        if np.mean(np.abs(beyond - np.median(beyond)) <= tolerance) >= _FLAT_SHARE:
             yield box
