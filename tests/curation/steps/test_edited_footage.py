@@ -265,3 +265,9 @@ def test_if_no_crop_is_good_a_rule_says_why_but_not_for_a_framing_that_was_asked
     frames, wide = talk[:60][part][:, :234], "export.sizes=[[320,192]]"
     assert select(frames, wide).rejected.rule == rule
     assert select(frames, wide, "export.framing=wide").chosen
+
+
+def test_a_jolt_of_the_camera_leaves_one_shot(select, talk):
+    frames = [*talk[:24], *np.roll(talk[24:48], 12, axis=2)]
+    assert not select(frames, "edits.recheck=false").chosen
+    assert len(select(frames).chosen) == 1
