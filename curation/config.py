@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
-from faceloom.config import Section, leaves, load, values
+from faceloom.config import Section, _packaged_settings, leaves, load, values
 from faceloom.curation._audio.finding import VoiceConfig
 from faceloom.curation._copies import CopiesConfig
 from faceloom.curation._features.face_tokens import FaceConfig
@@ -314,18 +314,33 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
         section = sections.get(name, getattr(config, name))
         if key not in section.model_fields_set and tree.get(name, {}).get(key, released) == released:
             sections[name] = section.model_copy(update={key: released})
-    return config.model_copy(update=sections)
+    config = config.model_copy(update=sections)
+    return _restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
+
+
+def _restore_recipe(config: CurationConfig, begun: CurationConfig) -> CurationConfig:
+    """``config`` without the changes to the packaged config ``build`` since a dataset was ``begun`` with it."""
+    recipe, sections = _packaged_settings("build", CurationConfig.part), {}
+    for name in recipe.keys() - {"run", "measures"}:
+        now, was = getattr(config, name), getattr(begun, name)
+        unset = [key for key in recipe[name].keys() - now.model_fields_set if getattr(now, key) == recipe[name][key]]
+        if kept := {key: getattr(was, key) for key in unset if getattr(was, key) != getattr(now, key)}:
+            sections[name] = now.model_copy(update=kept)
+    if not sections:
+        return config
+    later = recipe["measures"].keys() - begun.measures.keys()
+    measures = {name: settings for name, settings in config.measures.items() if name not in later}
+    restored = config.model_copy(update={**sections, "measures": measures})
+    restored._own = tuple(own for own in config._own if own.declaration.name in measures)
+    return restored
 
 
 def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
     """What :func:`as_begun` changed in ``given`` to make ``begun``, as ``--set`` takes it."""
-    kept = []
-    for path in RELEASED_DEFAULTS:
-        name, _, key = path.partition(".")
-        value = getattr(getattr(begun, name), key)
-        if value != getattr(getattr(given, name), key):
-            kept.append(f"{path}={value}")
-    return kept
+    changed = leaves(_differing(values(given), values(begun)))
+    recipe = leaves(_packaged_settings("build", CurationConfig.part))
+    paths = (path for path in {**RELEASED_DEFAULTS, **recipe} if path in changed)
+    return [f"{path}={'null' if changed[path] is None else changed[path]}" for path in paths]
 
 
 DECLARATIONS = "declarations"

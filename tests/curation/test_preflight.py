@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, RunConfig, as_begun, recorded_config
+from faceloom.curation.config import CurationConfig, RunConfig, as_begun, kept_defaults, recorded_config, with_measures
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, advice, block_clips, large_block, pool_sizes, prepare
 from faceloom.errors import UserError
@@ -76,6 +76,18 @@ def test_a_run_goes_on_with_the_blocks_that_it_began_with(tmp_path: Path) -> Non
     resumed = prepare(CurationConfig(), manifest, out)
     assert resumed.record == begun.record
     assert resumed.config.run.block_clips == 256
+
+
+def test_a_run_of_the_recipe_goes_on_as_it_was_begun(tmp_path) -> None:
+    manifest, out, quick = tmp_path / "clips.parquet", tmp_path / "dataset", ["face.encoder=none"]
+    write_manifest([Clip("test", "a", __file__)], manifest)
+    released = Path(__file__).parents[1] / "released" / "c807b59b.build.yaml"
+    begun = prepare(load(CurationConfig, str(released), quick), manifest, out)
+    today = with_measures(load(CurationConfig, "build", quick))
+    resumed = prepare(as_begun(today, begun.record.config), manifest, out)
+    assert resumed.record == begun.record
+    assert {"crop.search=False", "character.min_face_px=64.0"} <= {*kept_defaults(today, resumed.config)}
+    assert as_begun(load(CurationConfig, "build", ["crop.search=true"]), begun.record.config).crop.search
 
 
 def test_a_dataset_of_an_earlier_release_goes_on_with_the_defaults_of_that_release() -> None:
