@@ -1,4 +1,4 @@
-"""The measure ``company``: people in the background of a crop, whose faces the census cannot see."""
+"""The measure ``company``: people in the background of a crop, also those who turn their backs."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -8,7 +8,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import Window
+from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path
 
 FITTED = Path(__file__).with_name("company.npy")
@@ -24,6 +24,7 @@ class Company(Measure):
     """Largest share of the crop in which they may be found. They usually fill more than is found."""
 
     name = "company"
+    revision = 2
     statistics = {"share": ("share", "share of the crop in which people in the background are found")}
     limits = (
         Limit(
@@ -41,8 +42,10 @@ class Company(Measure):
         describe, fitted = load_describer(), np.load(FITTED)
         return lambda frame: measure_share(describe(frame), fitted)
 
-    def __call__(self, window: Window) -> dict[str, float]:
+    def __call__(self, window: Window) -> dict[str, float | None]:
         """The share in the middle frame; if it has any, the median of three. A blurred hand may look like somebody else."""
+        if isinstance(window, SourceWindow) and not window.others:
+            return {"share": None}  # a draped flag looks like a back, so the shot must also show another face
         (share,) = map(self.loaded, window._frames(np.array([window.length // 2])))
         more = window._frames(np.array([1, 5]) * window.length // 6) if share else ()
         return {"share": float(np.median([share, *map(self.loaded, more)]))}

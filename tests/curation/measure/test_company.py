@@ -1,12 +1,14 @@
 """People in the background, made of footage that the fit has not seen."""
 
+from unittest.mock import Mock
+
 import cv2
 import pytest
 
 from faceloom.curation._vision.character import CharacterConfig
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.measure._company import Company
-from faceloom.curation.measure.view import Window
+from faceloom.curation.measure.view import SourceWindow, Window
 from tests import fetched
 
 
@@ -39,6 +41,12 @@ def scenes():
 
 def test_somebody_behind_rejects_a_window_and_the_same_street_without_them_does_not(rejects, scenes):
     assert [*map(rejects, scenes)] == [False, False, True]
+
+
+@pytest.mark.parametrize(("others", "share"), [([], None), (["an onlooker"], 0.5)])
+def test_only_a_shot_with_another_face_is_searched(others, share):
+    window = Mock(SourceWindow, others=others, length=60, _frames=list)
+    assert Company().using(lambda _: 0.5)(window) == {"share": share}
 
 
 def test_one_frame_of_three_rejects_nothing(rejects, scenes):
