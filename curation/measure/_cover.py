@@ -20,7 +20,7 @@ class Cover(Measure):
     max_time_s: float | None = Field(0.1, ge=0)
     """Longest time of a window in which the face may be covered. The default forgives one analysed frame."""
     mouth_share: float = Field(0.25, gt=0, le=1)
-    """A frame counts as covered if more than this share of the mouth seems hidden. Lips that are pressed together reach 0.22."""
+    """A frame counts as covered if more than this share of the mouth seems hidden. Pressed lips reach 0.22."""
     eyes_share: float = Field(0.35, gt=0, le=1)
     """The same for both eyes together. 1 allows sunglasses."""
 
