@@ -6,8 +6,11 @@ import pytest
 
 from bench.overlay_weights import print_fit
 from faceloom.curation._networks.text_networks import LineFinder
+from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.laid_text import Cues
+from faceloom.curation._vision.lettering import follow_lettering
 from faceloom.curation._vision.overlay_search import OverlaySearch
+from faceloom.curation._vision.overlays import overlays_of
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
 from tests.curation.steps.test_edited_footage import write
@@ -108,3 +111,12 @@ def test_the_fit_finds_the_cue_that_decides(capsys):
     blank = Cues(*[0.0] * len(Cues._fields))
     print_fit([(maker, laid, blank._replace(moved=1 - laid)) for maker in "abc" for laid in (True, False) * 20])
     assert capsys.readouterr().out.count("1.00 of the overlays, 0.00 of the other lines") == 2
+
+
+def test_the_plain_search_still_finds_a_logo(task_file):
+    frames, finder, watcher = film(draw_room(), 6, 2), model_path("text_detection", "a test"), ChangeFinder((480, 270))
+    for at, frame in enumerate(frames):
+        logo = write(frame, "CHANNEL", 360, 30)
+        watcher.add(at, cv2.resize(frame[..., 0], watcher.shape))
+    lines = follow_lettering(frames, [[FACE]] * 2, LineFinder(finder, "a test"))
+    assert find_times(overlays_of(lines, np.arange(2), watcher.changes(), [[FACE]] * 2).sure, logo) == (0, 1)
