@@ -7,8 +7,9 @@ import cv2
 import numpy as np
 
 from faceloom.curation._vision.changes import Changes, levels
-from faceloom.curation._vision.edits import EditConfig, _bursts, _mark_following, _near, _wipes
+from faceloom.curation._vision.edits import EditConfig, _bursts, _mark_following, _near, _wipes, jump_scores
 from faceloom.curation._vision.jumps import find_jumps, fit_camera
+from faceloom.curation._vision.repeats import picture_rate
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation._vision.steps import DETAIL, LIGHT, REST, Steps
 from faceloom.landmarks.landmarker import Box, Region
@@ -19,6 +20,7 @@ _MOST_LIGHT, _MOST_ZOOM, _MOST_PAN = 7.0, 0.02, 1.2
 """What a camera does in a frame at 30 fps: in levels, as a share, and in cells."""
 _PLAINLY = 1.5  # so many times that light or zoom is an effect, even without a burst
 _AROUND_S = 1.0
+_LEAST_NEW = 0.85  # the share of the frames that are new pictures, without a stutter
 _PATCH = 7  # cells
 
 
@@ -60,7 +62,11 @@ class Recheck:
             near_s = changes.times_s[max(1, start - _near(changes)) : stop + _near(changes)]
             return self.steps.between(near_s[0], near_s[-1])
 
-        found = find_jumps(changes, self.steps, faces) | self._find_effects(changes)
+        found = find_jumps(changes, self.steps, faces)
+        # Between repeats, any step looks sudden to the model. The first opinion looks further, so it must agree.
+        if unsure := [at for at in np.flatnonzero(found) if _stutters(changes, Box(*faces[at]), changes.times_s[at])]:
+            found[unsure] = jump_scores(changes, np.where(found[:, None], faces, np.nan))[unsure] >= config.min_jump
+        found |= self._find_effects(changes)
         for start, stop in runs_of(_bursts(changes, self.picture, config)):
             found[start:stop] |= self._exceeds_camera(read_maps(start, stop))
         for start, stop in runs_of(_wipes(changes, faces, config)):
@@ -100,6 +106,10 @@ class Recheck:
         speeds = np.array([abs(np.median(step[LIGHT])), zoom, np.hypot(*camera).mean()]) * self._haste
         rest = step[REST].mean() / (step[DETAIL].mean() + 1e-6)
         return np.asarray(np.array([*speeds, rest]) / [_MOST_LIGHT, _MOST_ZOOM, _MOST_PAN, _MOST_REST])
+
+
+def _stutters(changes: Changes, face: Box, time_s: float) -> bool:
+    return picture_rate(changes, face, (time_s - _AROUND_S, time_s + _AROUND_S)) < _LEAST_NEW * changes.fps
 
 
 def _is_replaced(maps: np.ndarray) -> bool:

@@ -66,6 +66,11 @@ def test_lost_frames_are_no_cut_but_a_second_is(talk):
     assert edits(held[:AT] + held[AT + 30 :])[1] == [AT]
 
 
+def test_a_stutter_adds_no_cuts(talk):
+    first, second = edits(talk[np.arange(len(talk)) // 4 * 4])
+    assert set(second) <= set(first)
+
+
 def test_a_punch_in_is_a_cut(talk):
     assert edits([*talk[:AT], *(move(frame, zoom=1.12) for frame in talk[AT:50])])[1] == [AT]
 
