@@ -10,6 +10,7 @@ _WORKER, _TORCH, _RAFT, _SIGLIP, _CUDA = 1.0, 0.5, 0.5, 2.0, 1.0
 def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     """The host memory of a face worker and of a flow worker."""
     face_torch = config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet
+    face_torch = face_torch or config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
     raft, siglip = config.flow.model != "none", config.face.encoder == "siglip"
     networks = _TORCH * (raft or siglip) + _RAFT * raft + _SIGLIP * siglip + _CUDA * on_gpus
     measures = _added_gib(config) + _CUDA * bool(config.run.face.gpus)

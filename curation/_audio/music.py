@@ -63,7 +63,7 @@ def find_cues(audio: np.ndarray) -> np.ndarray:
 
 def _hold(values: np.ndarray, frames: int) -> np.ndarray:
     """What lasts for so many ``frames`` of ``values[T, F]``."""
-    return cv2.erode(values, np.ones((frames, 1), np.uint8))
+    return np.asarray(cv2.erode(values, np.ones((frames, 1), np.uint8)))
 
 
 def _rate_tuning(tones: np.ndarray) -> list[float]:

@@ -19,6 +19,7 @@ class Dino:
     """So many ``blocks`` of the network in ``file``, for pictures of ``size`` (width, height), in multiples of 14 px."""
 
     def __init__(self, file: Path, size: tuple[int, int], blocks: int) -> None:
+        torch.set_num_threads(1)  # workers run in parallel, and the last bits of the output may depend on it
         self._blocks = [f"encoder.layer.{block}." for block in range(blocks)]
         with safe_open(file, "pt") as stored:
             names = stored.keys()
@@ -45,7 +46,7 @@ class Dino:
 
         normed = functional.layer_norm(tokens, [_WIDTH], *self._get(block + "norm1"), eps=1e-6)
         query, key, value = (
-            project(normed, f"attention.attention.{name}").unflatten(2, (_HEADS, -1)).transpose(1, 2)
+            torch.unflatten(project(normed, f"attention.attention.{name}"), 2, (_HEADS, -1)).transpose(1, 2)
             for name in ("query", "key", "value")
         )
         mixed = functional.scaled_dot_product_attention(query, key, value).transpose(1, 2).flatten(2)

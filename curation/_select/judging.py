@@ -20,6 +20,9 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 
+_FIRST, _COSTLY = "picture", ("company", "cover")
+"""The measure whose rules come first, and the measures that are not worth their time once a window is lost."""
+
 
 class WindowMeasure(Protocol):
     """A measure as a judge calls it: :class:`Ready`, or :class:`StoredMeasure`."""
@@ -58,7 +61,8 @@ class Judge:
     ) -> None:
         self.clip, self.statistics, self.config = clip, statistics, config
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
-        self._reader, self._measures, self.clock = reader, measures, clock
+        self._reader, self.clock = reader, clock
+        self._measures = sorted(measures, key=lambda measure: measure.name != _FIRST)
         self._all_statistics, self._others = all_statistics, others
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
@@ -89,8 +93,9 @@ class Judge:
         if gain_db := view.shot._hearing.gain_db:
             late["audio_gain_db"] = gain_db
         for measure in self._measures:
-            if not (measure.has_limits or self._all_statistics) and first_failure(late, config):
-                continue  # it only describes the window, which is lost already
+            is_wanted = self._all_statistics or (measure.has_limits and measure.name not in _COSTLY)
+            if not is_wanted and first_failure(late, config):
+                continue
             with self.clock.step(measure.name):
                 late |= measure(view)
             view.audio_moved_s = late_ms(replace(window, statistics=late), config) / 1000

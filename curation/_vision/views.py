@@ -90,7 +90,7 @@ def scale_box(box: Box, scale: float) -> Box:
 def take_gradient(grey: np.ndarray) -> np.ndarray:
     """The gradient of ``grey[h, w]`` in levels per px, as complex64 ``[h, w]``."""
     both = cv2.merge([cv2.Sobel(grey, cv2.CV_32F, *axis, scale=1 / 8) for axis in ((1, 0), (0, 1))])
-    return both.view(np.complex64)[..., 0]
+    return np.asarray(both).view(np.complex64)[..., 0]
 
 
 def correlate(grey: np.ndarray, patch: np.ndarray) -> np.ndarray:

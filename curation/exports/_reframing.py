@@ -120,9 +120,9 @@ class Reframer:
             return crop, "every crop of these sizes shows a second face"
         if self._text is not None and first_failure(statistics, config) is None:
             step = max(1, min(round(fps / TEXT_LOOKS_PER_S), len(shown)))
-            searched = shown[step // 2 :: step]
-            nearest = np.abs(times_s - probed.pts_s[searched][:, None]).argmin(axis=1)
-            text = find_text(reader.frames(searched), points[nearest], crop, self._text)
+            viewed = shown[step // 2 :: step]
+            nearest = np.abs(times_s - probed.pts_s[viewed][:, None]).argmin(axis=1)
+            text = find_text(reader.frames(viewed), points[nearest], crop, self._text)
             statistics |= {"text_share": text.share, "face_text_share": text.face_share}
         broken = first_failure(statistics, config)
         if broken is None:

@@ -12,12 +12,15 @@ from tests.e2e.command import FRESH, environment_with
 
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
+import sys
 from faceloom.building._recipe import Recipe
 from faceloom.curation.exports.cutting import CutWorker
 from faceloom.curation.workers import FaceWork, FlowWork
 
 config = Recipe("musubi").settings()
-FaceWork(config), FlowWork(config)
+FlowWork(config), FaceWork(type(config)())
+assert "torch" not in sys.modules
+FaceWork(config)  # a build's checks need it
 """
 
 
@@ -31,9 +34,9 @@ def test_the_driver_starts_without_what_only_workers_or_the_audit_page_need(tmp_
     assert imported("import faceloom.cli, faceloom.building._run", tmp_path) & SLOW == set()
 
 
-def test_workers_without_flow_and_tokens_start_without_torch(tmp_path):
+def test_workers_import_only_what_their_settings_need(tmp_path):
     fetched.model("face_landmarker")
-    assert imported(WORKERS, tmp_path) & {"torch", "transformers", "duckdb"} == set()
+    assert imported(WORKERS, tmp_path) & {"transformers", "timm", "duckdb"} == set()
 
 
 @pytest.fixture
