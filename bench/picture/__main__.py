@@ -39,6 +39,7 @@ _FAULTS: dict[str, Callable[[np.ndarray], np.ndarray]] = {
     "blur, σ 3": lambda grey: cv2.GaussianBlur(grey, (0, 0), 3),
     "the same, with noise of σ 6": lambda grey: np.random.default_rng(0).normal(cv2.GaussianBlur(grey, (0, 0), 3), 6),
     "crf 28": lambda grey: compress([grey], 28),
+    "crf 37": lambda grey: compress([grey], 37),
     "crf 40": lambda grey: compress([grey], 40),
 }
 

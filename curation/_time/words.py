@@ -69,6 +69,7 @@ LABELS = {
     "cover_on_face": "mouth or eyes covered",
     "picture_dark": "too dark",
     "picture_blocky": "face spoilt by compression",
+    "picture_enlarged": "enlarged from a low resolution",
     "picture_soft": "face blurred or enlarged",
     "hand": "hand in front of the face",
     "text": "text in the crop",

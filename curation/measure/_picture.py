@@ -1,24 +1,29 @@
 """The measure ``picture``: the detail that a face really has, its compression, its light and its proportions."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from statistics import median
 
+import cv2
 import numpy as np
 from pydantic import Field
 from safetensors.numpy import load_file
 
 from faceloom.curation._networks.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH, WEIGHTS, cut_patch, run_network
 from faceloom.curation._vision.character import face_height_px
+from faceloom.curation._vision.enlargement import find_enlargement
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import landmark_box
+from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import file_sha256
 
 _LOOKS = 5
 _HANDOVER_PX = 110, 150  # of detail: in this range, the fine patch takes over from the coarse one
 _SHOWN_PX = 112, 240  # about the heights at which clips show faces
 _AROUND = 3.0  # light is judged in so many face boxes, because the face's own brightness depends on its skin
+_LEVELS, _MIDDLE_LEVEL, _LEVEL_POWER = (50, 160), 115, 0.15  # so that an encoding costs all skin tones alike
+_DETAIL_ERROR = 1.5  # the network overrates detail by less than this ratio
 
 
 class Picture(Measure):
@@ -28,17 +33,25 @@ class Picture(Measure):
     """Least level, 0 to 255, of the highlights on and around the head."""
     max_compression: float | None = Field(0.82, ge=0, le=1)
     """Largest share of the face's structure that compression may have changed."""
-    max_blur_px: float | None = Field(3.5, gt=0)
+    max_upscale: float | None = Field(1.5, gt=0)
+    """Most that a sample may enlarge the original of an enlarged video. A higher ``crop.max_upscale`` raises it."""
+    max_blur_px: float | None = Field(3.8, gt=0)
     """Largest width of the face's finest detail. A sharp face has 1 px, and one that was enlarged four times has 4."""
 
     name = "picture"
+    revision = 2
     statistics = {
         "detail_px": ("px", "height of a sharp face that has as much detail"),
         "blur_px": ("px", "width of the finest detail before compression, with the face at 112 to 240 px"),
-        "compression": ("share", "share of the face's structure that compression has changed"),
+        "compression": (
+            "share",
+            "share of the face's structure that compression has changed, as if of medium brightness",
+        ),
         "clear_px": ("px", "detail × exp(−compression), by which clips and copies are ranked"),
         "light": ("levels", "99th percentile of the brightness on and around the head"),
         "face_stretch": ("ratio", "the face's width over its height, relative to the average face"),
+        "enlargement": ("ratio", "by how much the whole video was enlarged; 1 if nothing shows that"),
+        "upscale": ("ratio", "480 px over the shorter side of an enlarged video's original"),
     }
     limits = (
         Limit("dark", "light", at_least="min_light", says="the picture is dark: its highlights reach {}"),
@@ -47,6 +60,12 @@ class Picture(Measure):
             "compression",
             at_most="max_compression",
             says="compression has changed {} of the face's structure",
+        ),
+        Limit(
+            "enlarged",
+            "upscale",
+            at_most="max_upscale",
+            says="the video was enlarged from a small original, which a clip would show at {} times its size",
         ),
         Limit(
             "soft",
@@ -65,18 +84,26 @@ class Picture(Measure):
         return {name: values.astype(np.float32) for name, values in load_file(WEIGHTS).items()}
 
     def __call__(self, window: Window) -> dict[str, float | None]:
-        """Medians over five frames of the source. A stored sample is judged as it was stored, and has no stretch."""
-        at, stretch = (2 * np.arange(_LOOKS) + 1) * window.length // (2 * _LOOKS), None
-        if isinstance(window, SourceWindow):
-            record = window.record
-            points = record.points[..., :2] * (record.width, record.height)
-            stretch = round(measure_stretch(points, window.shot.canonical), 2)
-            looks = zip(window.source_frames(at), points[at], strict=True)
-        else:
-            looks = zip(window._frames(at), window._landmarks(at), strict=True)
-        found = [measure_face(self.loaded, *look) for look in looks]
-        medians = {name: float(f"{median(each[name] for each in found):.3g}") for name in found[0]}
-        return {**medians, "face_stretch": stretch}
+        """Judge five frames of the source. A stored sample is judged as it was stored, and only by its face."""
+        at = (2 * np.arange(_LOOKS) + 1) * window.length // (2 * _LOOKS)
+        if not isinstance(window, SourceWindow):
+            return {**dict.fromkeys(self.statistics), **self._measure_faces(window._frames(at), window._landmarks(at))}
+        size = window.record.width, window.record.height
+        frames, points = list(window.source_frames(at)), window.record.points[..., :2] * size
+        found = self._measure_faces(frames, points[at])
+        ratio = find_enlargement([cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames[::2]])
+        if found["detail_px"] * ratio > _DETAIL_ERROR * np.median(face_height_px(points, 1, 1)):
+            ratio = 1.0  # only the background was enlarged
+        return {
+            **found,
+            "face_stretch": round(measure_stretch(points, window.shot.canonical), 2),
+            "enlargement": round(ratio, 2),
+            "upscale": round(HEIGHT * ratio / min(size), 2) if ratio > 1 else None,
+        }
+
+    def _measure_faces(self, frames: Iterable[np.ndarray], points: np.ndarray) -> dict[str, float]:
+        found = [measure_face(self.loaded, *look) for look in zip(frames, points, strict=True)]
+        return {name: float(f"{median(each[name] for each in found):.3g}") for name in found[0]}
 
 
 def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: np.ndarray) -> dict[str, float]:
@@ -84,7 +111,8 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
     height_px = max(float(face_height_px(points, 1, 1)), 1.0)
     eyes = points[np.array(EYES)]
     centre = (eyes.mean(axis=(0, 1)) + points[MOUTH].mean(axis=0)) / 2
-    coarse, _, compression = run_network(weights, cut_patch(frame, centre, COARSE_PX / height_px))
+    patch = cut_patch(frame, centre, COARSE_PX / height_px)
+    coarse, _, compression = run_network(weights, patch)
     detail_px = COARSE_PX * np.exp(coarse)
     if handed := np.interp(detail_px, _HANDOVER_PX, (0, 1)):
         fine = [run_network(weights, cut_patch(frame, eye.mean(axis=0), FINE_PX / height_px))[1] for eye in eyes]
@@ -96,6 +124,8 @@ def measure_face(weights: Mapping[str, np.ndarray], frame: np.ndarray, points: n
     # Compression has its own limit, so the detail that it took is no blur.
     blur_px = np.clip(height_px, *_SHOWN_PX) / detail_px * np.sqrt(max(1 - compression, 0.1))
     detail_px = min(float(detail_px), height_px)
+    # The same encoding changes a larger share of a darker face.
+    compression = min(compression * float((np.clip(np.median(patch), *_LEVELS) / _MIDDLE_LEVEL) ** _LEVEL_POWER), 1.0)
     return {
         "detail_px": detail_px,
         "blur_px": float(blur_px),

@@ -80,7 +80,9 @@ def _check_setting(rule: str, node: Setting | Choice) -> None:
 @cache
 def _rule_of(limit: Limit, section: str, prefix: str = "") -> Rule:
     value: Expression = Measured(prefix + limit.statistic)
-    threshold = setting(f"{section}.{limit.setting}")
+    threshold: Expression = setting(f"{section}.{limit.setting}")
+    if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
+        threshold = maximum(threshold, setting("crop.max_upscale"))  # where a small original passes, so does its copy
     return Rule(prefix + limit.rule, "window", abs(value) if limit.absolute else value, threshold, bool(limit.at_most))
 
 

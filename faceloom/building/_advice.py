@@ -34,7 +34,7 @@ _LIMITS = {
     "motion.max_pitch_deg": ("pitch", "pitch_median", "pose"),
     "motion.max_roll_deg": ("roll", "pose"),
     "motion.max_speed_deg_s": ("speed",),
-    "crop.max_upscale": ("upscale", "face_too_small_in_window", "other_face", "padding"),
+    "crop.max_upscale": ("upscale", "picture_enlarged", "face_too_small_in_window", "other_face", "padding"),
     "crop.max_pad_share": ("padding",),
     "character.min_face_px": ("face_too_small",),
     "quality.min_sharpness": ("blurred",),

@@ -1,6 +1,7 @@
 """The measure ``picture``, on a face that its network was not fitted to, with faults of known size."""
 
 from itertools import islice
+from types import SimpleNamespace
 
 import av
 import cv2
@@ -8,13 +9,15 @@ import numpy as np
 import pytest
 import torch
 
-from bench.picture.examples import make_examples
+from bench.picture.examples import compress, make_examples
 from bench.picture.fitting import fit, make_network
 from faceloom import Window
 from faceloom.building._recipe import Recipe
 from faceloom.curation._networks.picture_network import normalise, run_network
+from faceloom.curation._vision.enlargement import find_enlargement
 from faceloom.curation.measure._loading.own import Ready
 from faceloom.curation.measure._picture import Picture, measure_stretch
+from faceloom.curation.measure.view import SourceWindow
 from faceloom.curation.rules.table import first_failure, rules_under
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker
@@ -86,6 +89,59 @@ def test_a_clean_copy_at_another_size_does_not_hide_blocks(frames, points, tmp_p
     frame = read(videos.write(tmp_path / "a.mp4", frames, options={"crf": str(crf)}))[-1]
     (copy,) = read(videos.write(tmp_path / "b.mp4", [scale(frame, 1.5)], options={"crf": "16"}))
     assert judge(frame, points) == judge(copy, points) == rule
+
+
+@pytest.fixture
+def measure_source(points, task_file, tmp_path):
+    def measure(frames, crf=20):
+        shown = np.array(read(videos.write(tmp_path / "a.mp4", frames, options={"crf": str(crf)})))
+        count, height, width, _ = shown.shape
+        shot = SimpleNamespace(fps=25, canonical=read_geometry(task_file))
+        reader = SimpleNamespace(frames=lambda at, keep: shown[at])
+        record = SimpleNamespace(width=width, height=height, points=np.stack([points] * count))
+        return PICTURE(SourceWindow(shot, 0, reader, np.arange(count), record, None))
+
+    return measure
+
+
+def enlarge(frames, lines, method=cv2.INTER_CUBIC):
+    """``frames`` at 720 lines, after they had ``lines``."""
+    small, large = ((2 * round(side * frames[0].shape[1] / len(frames[0]) / 2), side) for side in (lines, 720))
+    shrunk = (cv2.resize(frame, small, interpolation=cv2.INTER_AREA) for frame in frames)
+    return [cv2.resize(frame, large, interpolation=method) for frame in shrunk]
+
+
+@pytest.mark.parametrize(
+    ("lines", "method"), [(180, cv2.INTER_LINEAR), (240, cv2.INTER_LANCZOS4), (360, cv2.INTER_CUBIC)]
+)
+def test_an_enlarged_video_is_judged_as_its_original(frames, measure_source, lines, method):
+    found = measure_source(enlarge(frames, lines, method))
+    assert (found["picture_enlargement"], found["picture_upscale"]) == pytest.approx((720 / lines, 480 / lines), 0.01)
+    broken = first_failure(found, Recipe().settings())
+    assert (broken and broken.rule) == ("picture_enlarged" if lines < 320 else None)
+    for allowed in ("crop.max_upscale=3", "measures.picture.max_upscale=null"):
+        assert not first_failure({"picture_upscale": found["picture_upscale"]}, Recipe(overrides=[allowed]).settings())
+
+
+def test_blur_blocks_and_borders_are_no_enlargement(frames):
+    grey = frames[0][..., 1]
+    blurred, blocky = cv2.GaussianBlur(grey, (0, 0), 2), compress([grey[:352, :640]], 45).astype(np.uint8)
+    for shown in (grey, blurred, blocky, np.pad(blurred, 40), 0 * grey, grey[:20]):
+        assert find_enlargement([shown]) == 1
+
+
+def test_a_sharp_face_before_an_enlarged_background_passes(frames, points, measure_source):
+    shown = np.array(enlarge(frames, 180))
+    (left, top), (right, bottom) = np.percentile(points * shown.shape[2:0:-1], (0, 100), axis=0).astype(int)
+    shown[:, top:bottom, left:right] = np.array(enlarge(frames, 720))[:, top:bottom, left:right]
+    assert find_enlargement(list(shown[..., 1])) == 4
+    assert measure_source(list(shown))["picture_enlargement"] == 1
+
+
+def test_the_same_damage_counts_less_on_a_darker_face(frames, points):
+    frame = np.dstack([compress([frames[-1][..., 1]], 38)] * 3)
+    dark, light = (PICTURE(Still(frame * by, points))["picture_compression"] for by in (0.5, 1))
+    assert 0.85 < dark / light < 0.95
 
 
 def test_blocks_are_named_before_what_other_measures_see_in_them():
