@@ -41,6 +41,7 @@ curate:
   motion:
     own: true                    # default false; what the camera does, or the noise of the landmarks, is no motion
     measure_noise: true          # default false; that noise is not guessed from the skin
+    max_yaw_deg: 40              # default 45; MediaPipe underrates large angles
     min_lip_gap_range_cm: 0.6    # default 0.8; calm speech is motion
   window:
     tile: true                   # default false; one window after the other, not only the best ones

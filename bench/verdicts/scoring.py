@@ -19,7 +19,7 @@ _BOX_SLACK = 0.02
 _SHORT = "short"
 _RULES_OF = {
     _SHORT: "too_short shot_too_short",
-    "transition": "shot_too_short face_lost no_face blurred identity identity_in_shot",
+    "transition": "shot_too_short face_lost no_face blurred picture_soft picture_dark identity identity_in_shot",
     "no face": "no_face face_lost no_window poster",
     "small": "picture_enlarged face_too_small face_too_small_in_window upscale no_face",
     "turned": "yaw pitch pitch_median roll pose speed face_lost no_face no_window",
@@ -91,7 +91,7 @@ def score(video: Video, verdicts: Verdicts) -> Score:
         is_true |= lost & line.justify(rule)
     found_s = np.sort(verdicts.cuts_s)
     apart_s = found_s[np.diff(found_s, prepend=-np.inf) > _SLACK_S]  # a transition is many cuts
-    inner = line.wanted & ~_widen(~line.wanted) & ~line.cover((at - _SLACK_S, at + _SLACK_S) for at in line.cuts_s)
+    inner = line.wanted & ~_widen(~line.wanted) & ~line.at_cuts
     jumps_s = [at for at in video.jump_cuts if line.has("usable")[line.locate(at)]]
     return Score(
         clips=len(faults),
@@ -114,6 +114,7 @@ class _Timeline:
     def __init__(self, video: Video) -> None:
         self._video, self._times_s = video, np.arange(_STEP_S / 2, video.spans[-1].t1_s, _STEP_S)
         self.cuts_s = sorted(video.cuts + video.jump_cuts)
+        self.at_cuts = self.cover((at - _SLACK_S, at + _SLACK_S) for at in self.cuts_s)
         self.wanted = self._keep_long(self.has("usable"))
 
     def locate(self, time_s: float) -> int:
@@ -132,7 +133,7 @@ class _Timeline:
 
     def justify(self, rule: str) -> np.ndarray:
         """Where ``rule`` is a true reason: at its faults, and in usable rests that these leave too short."""
-        near = self.cover(())
+        near = self.at_cuts & (rule in _RULES_OF[_SHORT].split())
         for fault, rules in _RULES_OF.items():
             if rule in rules.split():
                 near |= _widen(self.has(fault))

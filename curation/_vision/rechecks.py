@@ -93,7 +93,7 @@ class Recheck:
         for at in 1 + np.flatnonzero(np.isin(changes.times_s[1:], self.steps.times_s)):
             (step,) = self.steps.between(changes.times_s[at], changes.times_s[at])
             if self._compare_with_camera(step)[:2].max() > _PLAINLY:
-                first = max(0, at - near)
+                first = max(0, int(at) - near)
                 for start, stop in runs_of(mean[first : at + near + 1] >= mean[at] / 2):
                     # A flash has a second half, but a single lively frame nearby is no part of it.
                     found[first + start : first + stop] |= stop - start > 1 or first + start == at

@@ -118,7 +118,7 @@ def _measure_step(before: np.ndarray, now: np.ndarray, grid: tuple[int, int]) ->
         finder.setFinestScale(0)
         finder.setPatchStride(5)
         finder.setGradientDescentIterations(8)
-        flow = np.asarray(finder.calc(now, before, None))  # type: ignore[call-overload]
+        flow = np.asarray(finder.calc(now, before, None))
     before, now = before.astype(np.float32), now.astype(np.float32)
     y, x = np.indices(now.shape, np.float32)
     moved = np.asarray(

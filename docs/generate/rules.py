@@ -27,7 +27,7 @@ down, and positive roll is counter-clockwise in the image.
 Noise is how far the statistic moves on a [still face](../../bench/README.md#benchnoise_floor)."""
 _OF_MEASURES = """\
 These exist only if their [measure](../guides/measures.md) is added.
-Their rules come last, and are off until you set a threshold."""
+A build adds `company`, `cover`, `picture` and `speaker`. Their rules come last."""
 
 
 def page() -> Iterator[str]:

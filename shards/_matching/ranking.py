@@ -9,8 +9,8 @@ _ENOUGH_FPS = 30
 """No trainer takes more, so a higher rate does not make up for a smaller face."""
 _EQUAL = (1.15, 1.15, 1.25, 1.02, 1.0)
 """Up to which ratio each of the :func:`_merits` counts as equal. Copies differ that much by where their windows lie."""
-_SIZE_POWER = -0.04
-"""A larger copy that is no clearer was probably enlarged. At twice the size, it must be 3 % clearer. See bench.picture."""
+_SIZE_POWER = -0.1
+"""A larger copy that is no clearer was probably enlarged. At twice the size, it must be 7 % clearer. See bench.picture."""
 
 _Source = tuple[str, str]
 

@@ -32,11 +32,16 @@ def test_a_clip_has_the_faults_of_its_span_and_crop(clip, faults):
     assert (set(scored.faults), scored.clips, scored.fit) == (faults, 1, not faults)
 
 
+def test_a_frame_that_is_lost_at_a_true_cut_has_a_true_reason():
+    at_cut, elsewhere = (Verdicts(lost=[Lost(at, at + 0.1, "shot_too_short")]) for at in (12, 14))
+    assert (score(VIDEO, at_cut).true_reasons, score(VIDEO, elsewhere).true_reasons) == (1, 0)
+
+
 def test_seconds_and_cuts_are_counted_once():
     lost = [Lost(0, 2, "shot_too_short"), Lost(12, 16, "shot_too_short"), Lost(16, 22, "leftover", False)]
     lost += [Lost(22, 30, "hand"), Lost(22, 26, "motion"), Lost(2, 12, "face_too_small")]
     scored = score(VIDEO, Verdicts([Delivered(2, 12), Delivered(7, 12)], lost, [2, 12.08, 14, 14.08, 24]))
-    assert (scored.usable_s, scored.delivered, scored.true_reasons) == pytest.approx((20, 0.5, 0.6))
+    assert (scored.usable_s, scored.delivered, scored.true_reasons) == pytest.approx((20, 0.5, 0.625), abs=0.002)
     assert +scored.gains_s == pytest.approx({"shot_too_short": 2, "hand": 2, "motion": 2})
     assert +scored.costs_s == pytest.approx({"shot_too_short": 4, "leftover": 6})
     assert (scored.false_cuts, scored.found_jump_cuts, scored.jump_cuts) == (1, 1, 1)

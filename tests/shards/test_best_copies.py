@@ -94,7 +94,7 @@ OTHER = video("other.mp4", (20, 32), (21,))
     [
         ({}, {"px": 180}),
         ({"clear": 150}, {"px": 600, "clear": 153}),  # enlarged
-        ({"clear": 150}, {"px": 200, "clear": 145}),  # the proxy of a soft original
+        ({"clear": 150}, {"px": 200, "clear": 142}),  # the proxy of a soft original
         ({"clear": 150}, {"px": 180, "clear": 110}),
         ({"clear": 150}, {"clear": 140}),
         ({}, {"px": 180, "clear": 110}),
