@@ -164,7 +164,8 @@ class CurationConfig(Section):
     run: RunConfig = RunConfig()
     storage: StorageConfig = StorageConfig()
     measures: dict[str, dict[str, Any]] = Field(default_factory=dict, exclude_if=lambda measures: not measures)
-    """The settings of each measure that ``--measure`` adds, by its name: ``measures.words.max_drawn=0.25``."""
+    """The settings of each measure that ``--measure`` adds, by its name: ``measures.words.max_drawn=0.25``.
+    ``measures.cover=false`` leaves out a measure that a config or a build would add."""
 
     _own: tuple[Own, ...] = PrivateAttr(())
 
@@ -176,7 +177,9 @@ class CurationConfig(Section):
     @field_validator("measures", mode="before")
     @classmethod
     def _empty_measures(cls, given: Any) -> Any:
-        return {name: tree or {} for name, tree in given.items()} if isinstance(given, Mapping) else given or {}
+        if not isinstance(given, Mapping):
+            return given or {}
+        return {name: tree or {} for name, tree in given.items() if tree is not False}
 
 
 def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
@@ -197,6 +200,11 @@ def _served(config: CurationConfig) -> list[Own]:
 def declarations(config: CurationConfig | None) -> list[Declaration]:
     """What a dataset records of :func:`own_measures`."""
     return [] if config is None else [own.declaration for own in config._own]
+
+
+def _list_packaged(config: CurationConfig) -> set[str]:
+    """The names of the added measures that come with Faceloom. A user's own may have the same name as one of these."""
+    return config.measures.keys() - {each.name for each in declarations(config) if each.code}
 
 
 def added_measures(
@@ -252,6 +260,8 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
         hint = f"the nearest is {nearest[0]}" if nearest else "to measure a dataset afterwards, see: faceloom measure"
         raise UserError(f"{key}: the dataset was curated with no such setting; {hint}")
     for declared in declarations(was):
+        if declared.name not in now.measures:
+            raise UserError(f"measures.{declared.name}: only a new run can leave it out; here, loosen its limits")
         for setting, kind in declared.thresholds.items():
             _check_threshold(declared.key(setting), given.get(declared.key(setting), "nothing"), kind)
     return _with_own(now, now.measures, was._own)

@@ -14,13 +14,13 @@ from faceloom.curation._select.candidates import Candidate, FollowedClip, longer
 from faceloom.curation._select.measures import StoredMeasure, Unseen
 from faceloom.curation._select.sync import late_ms
 from faceloom.curation._select.views import Hear, Shots
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, _list_packaged
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 
-_FIRST, _COSTLY = "picture", ("company", "cover")
+_FIRST, _COSTLY = {"picture"}, {"company", "cover"}
 """The measure whose rules come first, and the measures that are not worth their time once a window is lost."""
 
 
@@ -62,7 +62,8 @@ class Judge:
         self.clip, self.statistics, self.config = clip, statistics, config
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
         self._reader, self.clock = reader, clock
-        self._measures = sorted(measures, key=lambda measure: measure.name != _FIRST)
+        first, self._costly = (_list_packaged(config) & names for names in (_FIRST, _COSTLY))
+        self._measures = sorted(measures, key=lambda measure: measure.name not in first)
         self._all_statistics, self._others = all_statistics, others
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
@@ -93,7 +94,7 @@ class Judge:
         if gain_db := view.shot._hearing.gain_db:
             late["audio_gain_db"] = gain_db
         for measure in self._measures:
-            is_wanted = self._all_statistics or (measure.has_limits and measure.name not in _COSTLY)
+            is_wanted = self._all_statistics or (measure.has_limits and measure.name not in self._costly)
             if not is_wanted and first_failure(late, config):
                 continue
             with self.clock.step(measure.name):

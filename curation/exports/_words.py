@@ -43,10 +43,17 @@ _MUSIC = "Music plays in the background."
 _QUOTATION = re.compile(r'("[^"]*"|\u201c.*?\u201d|<d>.*?</d>)')
 _TELLS_MUSIC = re.compile(r"background music\b|\bmusic (?:plays|is playing|is heard)|non_diegetic_music:", re.I)
 _EMPTY_MUSIC_FIELD = re.compile(r"(?<=non_diegetic_music:) ?(?:N/A|None|No\b[^.:]*)?\.?(?=$| \w+:)", re.I)
+_EMPTY_SOUND_FIELD = re.compile(r"(?<=overall_soundscape:)(?=$| \w+:)")
+_DENIED = (
+    r"(?:(?:\w+ ){1,2}or )?(?:(?:background )?music|(?:other|background) sounds?)(?: or(?: \w+){1,2})?"
+    r"(?: plays| (?:is |are |can be )?(?:playing|heard|audible|present))?(?: in the background)?"
+)
+# Only a sentence or clause that says nothing else, so that no description is lost.
 _DENIES_MUSIC = re.compile(
-    r"(?:^|(?<=[.!?:]) |^ )(?:(?:There (?:is|are) )?no (?!one\b)[^.:]*\b(?:music|(?:other|background) sounds?)"
-    r"|The (?:background|room) is (?:\w+ )?(?:silent|quiet))\b[^.:]*(?:\.|$)"
-    r"|[,;]? (?:(?:with|and|(?:and )?there is) no|without(?: any)?) (?:(?:\w+ ){1,2}or )?(?:background )?music\b[^.,;:]*",
+    rf"(?:^ ?|(?<=[.!?:]) )(?:(?:There (?:is|are) )?no {_DENIED}"
+    r"|The (?:background|room) is (?:(?:\w+ly|otherwise) )?(?:silent|quiet))(?:\.|$)"
+    rf"|(?<![.!?:])(?:[,;]? (?:(?:with|and|(?:and |but )?there is) no|without(?: any)?)|[,;] no)"
+    rf" {_DENIED}(?=[.,;!]|$)",
     re.I,
 )
 
@@ -119,8 +126,8 @@ def with_references(text: str, *, voice: bool) -> str:
 def _with_music(caption: str) -> str:
     pieces = _QUOTATION.split(_EMPTY_MUSIC_FIELD.sub(f" {_MUSIC}", caption))
     pieces[::2] = [_DENIES_MUSIC.sub("", each) for each in pieces[::2]]  # spoken words stay as they are
-    caption = "".join(pieces).strip()
-    return caption if any(map(_TELLS_MUSIC.search, pieces[::2])) else _add_to_description(caption, _MUSIC)
+    caption, filled = _EMPTY_SOUND_FIELD.subn(f" {_MUSIC}", "".join(pieces).strip())
+    return caption if filled or any(map(_TELLS_MUSIC.search, pieces[::2])) else _add_to_description(caption, _MUSIC)
 
 
 def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:

@@ -76,4 +76,5 @@ def narrowness(stretches: pa.Table) -> Floats:
 
 def _rules(config: CurationConfig) -> list[Rule]:
     off = [] if config.quality.min_sharpness else ["blurred"]
+    off += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
     return [rule for rule in rules_under(config) if rule.name not in _OF_LENGTH + off]

@@ -15,7 +15,7 @@ from faceloom.curation._reselect.block import Question
 from faceloom.curation._reselect.dataset import can_reselect, reselect_dataset
 from faceloom.curation._stretches import LEFTOVER
 from faceloom.curation._time.words import amount
-from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.config import CurationConfig, _list_packaged, reconfigured
 from faceloom.curation.exports._frames import AUTO
 from faceloom.curation.exports.targets import target_of
 from faceloom.curation.rules.expressions import Setting, read_setting
@@ -44,6 +44,7 @@ _LIMITS = {
     "text.max_share": ("text",),
 }
 """Limits that are a matter of taste, and the rules whose losses they reduce. Others keep out what is plainly wrong."""
+_NO_TASTE = frozenset({"company", "cover", "picture", "speaker"})
 _OF_LENGTH = frozenset({LEFTOVER, "too_short", "shot_too_short", "face_lost", "no_face", "no_window"})
 _SHORTER = 0.6
 
@@ -123,11 +124,11 @@ def _try(dataset: Path, questions: list[Question], steps: int) -> dict[str, Any]
 def _looser(recipe: Recipe, config: CurationConfig, steps: int) -> Iterator[_Change]:
     """Each limit of :data:`_LIMITS` and of the user's measures, so many ``steps`` looser."""
     rules = rules_under(config)
+    fixed = tuple(f"measures.{name}." for name in _list_packaged(config) & _NO_TASTE)
     own = {
         rule.threshold.path: (rule.name,)
         for rule in rules[len(RULES) :]
-        if isinstance(rule.threshold, Setting)
-        and not rule.name.startswith(("speaker_", "picture_", "company_people_behind", "cover_on_face"))
+        if isinstance(rule.threshold, Setting) and not rule.threshold.path.startswith(fixed)
     }
     for key, names in (_LIMITS | own).items():
         if (value := read_setting(config, key)) is None or value <= 0:

@@ -22,6 +22,8 @@ from faceloom.inputs.settings_yaml import load_yaml
 
 _NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 _OF_LENGTHS = ("export.frames", "export.fps", "window.min_frames")
+_OF_TRAINERS = ("acoustics", "speaker", "transcript")
+"""Measures that a second cut gets if its trainer needs them, also where the first build had none."""
 _HINT = "FILE.py:CLASS"
 
 
@@ -45,7 +47,8 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
             None if was.export.framing == usual.export.framing else was.export.framing,
             other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
         )
-    usual_values = leaves(values(recipe.settings()))
+    usual, theirs = recipe.settings(), tuple(own.declaration.key("") for own in _foreign(was))
+    usual_values = {key: value for key, value in leaves(values(usual)).items() if not key.startswith(theirs)}
     # The hardware chooses among two flows. Any other is the user's, and needs all its settings to come out the same.
     unchosen = CurationConfig().flow  # in settings that were made before the hardware was known
     flows = unchosen, load(CurationConfig, "build").flow, unchosen.model_copy(update=GPU_FLOW)
@@ -60,6 +63,7 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         if (value != usual_values.get(key) and not (key.startswith("flow.") and of_hardware))
         or (whole_flow and key in ("flow.scale", "flow.iterations"))
     ]
+    overrides += [f"measures.{name}=false" for name in usual.measures if name not in (*was.measures, *_OF_TRAINERS)]
     return replace(recipe, overrides=overrides, measures=[_HINT] * len(_foreign(was)))
 
 
@@ -78,6 +82,7 @@ def changed(
         ]  # no trainer reads these
         recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False, overrides=needed)
     keys = {each.partition("=")[0].strip() for each in overrides}
+    keys |= {key.rpartition(".")[0] for key in keys}  # a setting of a measure that was left out brings it back
     earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
     recipe = replace(
         recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
@@ -95,10 +100,6 @@ def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:
         recipe, overrides=[each for each in recipe.overrides if each not in theirs], measures=()
     ).settings()
     settings = config.measures | {name: reconfigured(was, None, theirs).measures[name] for name in names}
-    # An older build has no results of the checks that were added since. Only a trainer or the user brings in a measure.
-    for name in settings.keys() - was.measures.keys() - {"speaker", "transcript"}:
-        if not any(each.startswith(f"measures.{name}") for each in recipe.overrides):
-            del settings[name]
     by_name = {each.declaration.name: each for each in (*own_measures(config), *foreign)}
     own = [by_name[name] for name in sorted(settings)]
     return _with_own(config, settings, own)

@@ -97,7 +97,7 @@ class Recipe:
         given = self._loaded(tree, {"sound": {"measure": True}})
         if not (given.run.store_analysis and given._every_second):
             del tree["people"]  # embeddings belong to lanes, and are kept in the analysis
-        if given.occlusion.max_hand_share != CurationConfig().occlusion.max_hand_share:
+        if "max_hand_share" in given.occlusion.model_fields_set and given.occlusion.max_hand_share < 1:
             del tree["occlusion"]["hands"]  # the user's limit needs the search
         if self.target is not None:
             return self._for_trainer(self.target, tree, sound)

@@ -6,14 +6,19 @@ from types import SimpleNamespace
 
 import pytest
 
+from faceloom import Limit, Measure
 from faceloom.building import _advice
-from faceloom.building._changes import recipe_of, second_cut, settings_of
+from faceloom.building._changes import changed, recipe_of, second_cut, settings_of
+from faceloom.building._forecast.work import uncounted
 from faceloom.building._hardware import Hardware
 from faceloom.building._recipe import Recipe
 from faceloom.building._request import Request
+from faceloom.config import load
 from faceloom.curation._reselect.dataset import Reselected
 from faceloom.curation._reselect.outlook import Outlook
-from faceloom.curation.config import recorded_config
+from faceloom.curation.config import CurationConfig, reconfigured, recorded_config, with_measures
+from faceloom.curation.model_files import weights
+from faceloom.errors import UserError
 
 CPUS = Hardware([{"CPU": 2}])
 
@@ -76,8 +81,42 @@ def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
     assert not recipe_of(Path("old/dataset"), Recipe().settings(hardware)).overrides
 
 
-def test_a_question_about_an_older_build_adds_no_check_unless_it_asks_for_one():
-    stored = Recipe().settings(CPUS).model_dump(mode="json")
-    was = recorded_config(stored | {"measures": {"speaker": stored["measures"]["speaker"]}})
-    assert [*settings_of(Recipe(), was).measures] == ["speaker"]
-    assert "cover" in settings_of(Recipe(overrides=["measures.cover.max_time_s=1"]), was).measures
+@pytest.mark.parametrize(
+    ("asked", "added"), [("motion.max_yaw_deg=55", []), ("measures.cover.max_time_s=1", ["cover"])]
+)
+def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(asked, added):
+    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
+    recipe = changed(recipe_of(Path("old/dataset"), was), overrides=[asked])
+    built = Recipe(overrides=shlex.split(second_cut("talks", Path("old"), recipe))[8::2]).settings()
+    assert [*built.measures] == [*added, "speaker"]
+    assert built.model_dump() == settings_of(recipe, was).model_dump()
+
+
+def test_a_build_without_cover_and_company_needs_no_dino():
+    off, usual = ["measures.cover=false", "measures.company=false"], Recipe().settings()
+    assert weights(usual).keys() - weights(Recipe(overrides=off).settings()).keys() == {"dinov2-small"}
+    with pytest.raises(UserError, match="only a new run"):
+        reconfigured(usual, None, off)
+
+
+@pytest.mark.parametrize(("share", "searched"), [(0.1, True), (0.2, True), (1, False)])
+def test_a_limit_on_hands_turns_their_search_on(share, searched):
+    assert Recipe(overrides=[f"occlusion.max_hand_share={share}"]).settings().occlusion.hands == searched
+
+
+class Picture(Measure):
+    min_light: float = 10.0
+    statistics = {"light": ("levels", "brightness")}
+    limits = (Limit("dim", "light", at_least="min_light"),)
+
+    def __call__(self, window):
+        return {"light": 0.0}
+
+
+def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
+    recipe = Recipe(overrides=["measures.picture.min_light=40.0"], measures=[Picture])
+    config = recipe.settings()
+    assert recipe_of(Path("old/dataset"), config).overrides == recipe.overrides
+    assert [*uncounted(config)] == ["the measure picture"]
+    tried = [each.words for each in _advice._looser(recipe, config, 1) if each.words.startswith("measures.")]
+    assert tried == ["measures.picture.min_light=27"]

@@ -9,7 +9,7 @@ from faceloom.building._forecast.costs import Costs
 from faceloom.building._forecast.footage import Footage
 from faceloom.building._forecast.gpus import GpuKind
 from faceloom.building._request import ExportOptions
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.config import CurationConfig, _list_packaged
 from faceloom.curation.exports._sizes import area
 from faceloom.curation.exports.cutting import _has_skeleton
 from faceloom.curation.exports.targets import Target
@@ -88,9 +88,8 @@ def feature_bytes(config: CurationConfig) -> int:
 
 def uncounted(config: CurationConfig) -> Iterator[str]:
     """The networks and measures of ``config`` whose costs are not known."""
-    counted = {"acoustics", "company", "cover", "picture", "speaker"} | (
-        {"transcript"} if _whisper_of(config) else set()
-    )
+    counted = _list_packaged(config) & {"acoustics", "company", "cover", "picture", "speaker"}
+    counted |= {"transcript"} if _whisper_of(config) else set()
     yield from (f"the measure {name}" for name in config.measures if name not in counted)
     used = {
         "SMIRK": config.landmarks.backend == "smirk",

@@ -26,6 +26,8 @@ MUSIC = "Music plays in the background."
         ("A man with no hat or coat reads music.", f"A man with no hat or coat reads music. {MUSIC}"),
         ('He says "life without music" twice.', f'He says "life without music" twice. {MUSIC}'),
         ("A man. overall_soundscape: Wind.", f"A man. {MUSIC}\n\noverall_soundscape: Wind."),
+        ("A man. overall_soundscape: No music.", f"A man.\n\noverall_soundscape: {MUSIC}"),
+        ("a man, no background music, daylight", f"a man, daylight. {MUSIC}"),
         ("A man. non_diegetic_music: N/A", f"A man.\n\nnon_diegetic_music: {MUSIC}"),
         ("A man. non_diegetic_music: A harp.", "A man.\n\nnon_diegetic_music: A harp."),
     ],
@@ -33,6 +35,20 @@ MUSIC = "Music plays in the background."
 def test_a_prompt_mentions_music_once_and_does_not_deny_it(caption, expected):
     assert prompt("h3", caption, None, music=True) == expected
     assert prompt(None, caption, None, music=True) == prompt("ltx2", caption, None) == caption
+
+
+@pytest.mark.parametrize(
+    "caption",
+    [
+        "A man with no music stand plays the violin.",
+        "The room is quiet and bright, with a red sofa.",
+        "No smile crosses her face as she reads sheet music.",
+        "She talks without music and waves her hand.",
+        "A man. Without music, he dances.",
+    ],
+)
+def test_music_costs_a_caption_none_of_its_description(caption):
+    assert prompt("ltx2", caption, None, music=True) == f"{caption} {MUSIC}"
 
 
 def test_speech_comes_after_music():
