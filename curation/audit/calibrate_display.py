@@ -43,7 +43,7 @@ def _review_lines(calibration: Calibration) -> Iterator[str]:
     if unnamed := calibration.unnamed:
         yield (
             f"note: {counted(unnamed, 'clip')} should not have been kept, but no rule is named for them; "
-            "begin their notes with its name, such as `occluded: a hand`"
+            "begin their notes with its name, such as `yaw: in profile`"
         )
 
 

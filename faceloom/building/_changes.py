@@ -24,6 +24,7 @@ _NOT_ASKED = ("run.", "storage.", "flow.device", "face.device", "face.per", "vid
 _OF_LENGTHS = ("export.frames", "export.fps", "window.min_frames")
 _OF_TRAINERS = ("acoustics", "speaker", "transcript")
 """Measures that a second cut gets if its trainer needs them, also where the first build had none."""
+_LATER_SEARCHES = ("edits.recheck", "overlays.thorough")
 _HINT = "FILE.py:CLASS"
 
 
@@ -88,6 +89,13 @@ def changed(
         recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
     )
     return replace(recipe, overrides=[*earlier, *overrides])
+
+
+def replace_config(recipe: Recipe, config: str) -> Recipe:
+    """``recipe`` with ``config`` in place of its overrides. An older analysis still serves, unless that asks for more."""
+    asked = leaves(values(load(CurationConfig, config)))
+    off = [f"{key}=false" for key in _LATER_SEARCHES if not asked[key]]
+    return replace(recipe, config=config, overrides=[each for each in recipe.overrides if each in off])
 
 
 def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:

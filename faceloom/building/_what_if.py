@@ -1,9 +1,9 @@
 """``what-if`` for a build with a stored analysis: what a second cut would deliver, and its command."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.building._changes import changed, recipe_of, second_cut, settings_of
+from faceloom.building._changes import changed, recipe_of, replace_config, second_cut, settings_of
 from faceloom.building._recipe import Recipe
 from faceloom.building._takedown import Beside
 from faceloom.curation._reselect.dataset import can_reselect
@@ -47,7 +47,7 @@ def foresee(dataset: Path, asked: Recipe, hours: float, limit: int, samples: Pat
     if reshaped or asked.config or is_build:
         recipe = recipe_of(dataset, was)
         if asked.config:
-            recipe = replace(recipe, config=asked.config, overrides=[])
+            recipe = replace_config(recipe, asked.config)
         recipe = changed(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
     config = reconfigured(was, None, asked.overrides) if recipe is None else settings_of(recipe, was)
     same_pieces = config.video.piece_s == was.video.piece_s and config.video.piece_frames in (0, was.video.piece_frames)

@@ -428,6 +428,8 @@ def _unavailable(model: ModelFile, faults: Sequence[str]) -> UserError:
     origin = model.url or (f"the wheel {model.wheel}" if model.wheel else f"{model.hub} on the Hugging Face hub")
     unpacked = ", unpacked," if origin.endswith(".bz2") else ""
     remedies = ["Check the network and try again", f"put {model.file} from {origin}{unpacked} into $FACELOOM_MODELS"]
+    if model.hub and not faults:
+        faults, remedies[0] = ["it is missing, and the hub is set to offline"], "Unset HF_HUB_OFFLINE"
     if model.port and locate(model.port).usable:
         faults = [*faults, "its port has other tensors"]
         remedies.append(f"use the port under its own fingerprint with --set flow.model={model.port}")

@@ -8,7 +8,7 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.building import _advice
-from faceloom.building._changes import changed, recipe_of, second_cut, settings_of
+from faceloom.building._changes import changed, recipe_of, replace_config, second_cut, settings_of
 from faceloom.building._forecast.work import uncounted
 from faceloom.building._hardware import Hardware
 from faceloom.building._recipe import Recipe
@@ -90,6 +90,12 @@ def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(ask
     built = Recipe(overrides=shlex.split(second_cut("talks", Path("old"), recipe))[8::2]).settings()
     assert [*built.measures] == [*added, "speaker"]
     assert built.model_dump() == settings_of(recipe, was).model_dump()
+
+
+def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_one():
+    older = Recipe(overrides=["edits.recheck=false", "overlays.thorough=false", "motion.max_yaw_deg=33"])
+    assert replace_config(older, "cpu").overrides == older.overrides[:2]
+    assert not replace_config(older, "build").overrides
 
 
 def test_a_build_without_cover_and_company_needs_no_dino():

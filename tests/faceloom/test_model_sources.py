@@ -173,3 +173,11 @@ def test_the_ports_are_those_that_torchvision_lists(name, weights):
     port = models._ports()[models.files()[name].port]
     assert (port.url, port.sha256) == (weights.url, torch.hub.HASH_REGEX.search(weights.url)[1])
     assert weights.meta["recipe"] == "https://github.com/princeton-vl/RAFT"
+
+
+def test_a_file_that_only_the_hub_has_says_why_it_is_not_fetched_offline(monkeypatch, tmp_path):
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    monkeypatch.delenv("FACELOOM_MODELS", raising=False)
+    with pytest.raises(UserError, match="set to offline\nUnset HF_HUB_OFFLINE, or put dinov2-small"):
+        models.fetch(["dinov2-small"])

@@ -28,6 +28,7 @@ def test_a_build_doubts_a_poor_picture_but_not_a_face_with_little_contrast():
         "picture_blur_px": np.array([3.1, 1, 1]),
         "picture_compression": np.array([0.3, 0.8, 0.3]),
         "sharpness": np.array([400, 400, 40.0]),
+        "occluded_share": np.array([0, 0, 0.6]),
     }
     doubts = Doubts.of(statistics, 3, Recipe().settings())
     assert [doubts.words(row)[0] for row in (0, 1)] == ["face blurred or enlarged", "face spoilt by compression"]
