@@ -28,7 +28,6 @@ curate:
   export:
     framing: auto                # default wide
   quality:
-    min_sharpness: 0             # default 30; it falls with dim light and rises with noise, so the measure `picture` judges blur
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   occlusion:

@@ -30,6 +30,7 @@ _FILLED = 10.0  # for a crop that is full of other people or overlays
 _UNLIKE = 0.5  # for sharing nothing with the ideal crop
 _ASIDE, _SUNK, _TIGHT = 0.1, 0.2, 0.3
 """What costs 1: shares of the crop by which the head is too far aside or down, and the lost share of head and shoulders."""
+_CRAMPED = 0.05  # the same for lost room above the hair, in faces; a vase is not worth it
 
 
 def search_crop(
@@ -131,6 +132,7 @@ class _Search:
             + _AT_EDGE * (at_edge | at_top)
             + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - _OFF_CENTRE, 0) / _ASIDE) ** 2
             + (np.maximum((head.y0 - y) / h - _ABOVE, 0) / _SUNK) ** 2
+            + (np.maximum(y - head.y0, 0) / subject.face_px / _CRAMPED) ** 2
             + ((1 - bust) / _TIGHT) ** 2
             + _UNLIKE * (1 - alike / (1 + w * h / (ideal.w * ideal.h) - alike))
         )

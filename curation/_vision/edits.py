@@ -29,7 +29,7 @@ class EditConfig(Section):
     """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
     recheck: bool = Field(False, exclude_if=lambda recheck: not recheck)
     """With ``find``: whether optical flow tells cuts and transitions from jolts, pans, lost frames, key frames, captions and
-    steps of the exposure. A fitted model then finds jump cuts; ``min_jump`` applies to wipes, and where frames repeat."""
+    steps of the exposure. A fitted model then finds jump cuts; ``min_jump`` applies to wipes, and where it is unsure."""
 
 
 _HEAD, _BODY = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])

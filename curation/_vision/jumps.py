@@ -20,14 +20,14 @@ _FACE = np.array([0, -0.1, 0, -0.1])  # captions often touch the chin
 _LEAST_DETAIL = 1.5  # levels; the flow of a plainer cell is a guess
 
 
-def find_jumps(changes: Changes, steps: Steps, faces: np.ndarray) -> np.ndarray:
-    """Which frames follow a jump cut; bool ``[N]``. The arguments are as for :func:`describe_suspects`."""
-    found = np.zeros(len(faces), bool)
+def rate_jumps(changes: Changes, steps: Steps, faces: np.ndarray) -> np.ndarray:
+    """The log odds ``[N]`` that a frame follows a jump cut. The arguments are as for :func:`describe_suspects`."""
+    odds = np.full(len(faces), -np.inf)
     for at, features in describe_suspects(changes, steps, faces).items():
         missing = max(0, 1 - min(at - 1, len(faces) - 1 - at) / _near(changes))
         is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[at])]
-        found[at] = weigh(features, _load_weights()) > LEAST_ODDS + _AT_END * missing + _AT_KEY * is_key
-    return found
+        odds[at] = weigh(features, _load_weights()) - _AT_END * missing - _AT_KEY * is_key
+    return odds
 
 
 def weigh(features: np.ndarray, weights: list[np.ndarray]) -> np.ndarray:

@@ -8,7 +8,7 @@ import numpy as np
 
 from faceloom.curation._vision.changes import Changes, levels
 from faceloom.curation._vision.edits import EditConfig, _bursts, _mark_following, _near, _wipes, jump_scores
-from faceloom.curation._vision.jumps import find_jumps, fit_camera
+from faceloom.curation._vision.jumps import LEAST_ODDS, fit_camera, rate_jumps
 from faceloom.curation._vision.repeats import picture_rate
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation._vision.steps import DETAIL, LIGHT, REST, Steps
@@ -19,6 +19,7 @@ _MOST_REST = 0.3  # share of the detail
 _MOST_LIGHT, _MOST_ZOOM, _MOST_PAN = 7.0, 0.02, 1.2
 """What a camera does in a frame at 30 fps: in levels, as a share, and in cells."""
 _PLAINLY = 1.5  # so many times that light or zoom is an effect, even without a burst
+_SURE_ODDS = 1.5  # a brisk nod stays below
 _AROUND_S = 1.0
 _LEAST_NEW = 0.85  # the share of the frames that are new pictures, without a stutter
 _PATCH = 7  # cells
@@ -51,7 +52,7 @@ class Recheck:
             changes.cell_px, 2
         )
         faces = np.where(np.isin(around.times_s, changes.times_s[1:])[:, None], patch, np.nan)
-        return bool(find_jumps(around, self.steps, faces).any())
+        return bool(rate_jumps(around, self.steps, faces).max() > LEAST_ODDS)
 
     def find_edits(self, times_s: np.ndarray, faces: np.ndarray, config: EditConfig) -> np.ndarray:
         """As :func:`faceloom.curation._vision.edits.find_edits`."""
@@ -62,9 +63,15 @@ class Recheck:
             near_s = changes.times_s[max(1, start - _near(changes)) : stop + _near(changes)]
             return self.steps.between(near_s[0], near_s[-1])
 
-        found = find_jumps(changes, self.steps, faces)
-        # Between repeats, any step looks sudden to the model. The first opinion looks further, so it must agree.
-        if unsure := [at for at in np.flatnonzero(found) if _stutters(changes, Box(*faces[at]), changes.times_s[at])]:
+        odds = rate_jumps(changes, self.steps, faces)
+        found = odds > LEAST_ODDS
+        # The first opinion must agree where the model is unsure, and between repeats, where any step looks sudden to it.
+        unsure = [
+            at
+            for at in np.flatnonzero(found)
+            if odds[at] < _SURE_ODDS or _stutters(changes, Box(*faces[at]), changes.times_s[at])
+        ]
+        if unsure:
             found[unsure] = jump_scores(changes, np.where(found[:, None], faces, np.nan))[unsure] >= config.min_jump
         found |= self._find_effects(changes)
         for start, stop in runs_of(_bursts(changes, self.picture, config)):

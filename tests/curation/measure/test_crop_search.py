@@ -53,6 +53,12 @@ def test_signs_are_worth_another_shape_but_not_a_face_in_the_corner():
     assert search([SQUARE], signs=[near])[0].part_inside(near)
 
 
+def test_only_a_sure_overlay_takes_the_room_above_the_hair():
+    above = Box(0, 0, 1920, FACE[1] - 0.32 * (FACE[3] - FACE[1]))
+    assert search(signs=[above])[0].part_inside(above)
+    assert not search(overlays=[above])[0].part_inside(above)
+
+
 def test_the_shoulder_of_a_neighbour_stays_outside_although_it_reaches_over_the_middle():
     crop, _ = search(large=[Box(1280, 210, 1600, 600)])
     assert not crop.part_inside(Box(1120, 650, 1800, 1080))
