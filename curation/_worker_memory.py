@@ -5,16 +5,17 @@ from faceloom.curation.footage.video import KEPT_MIB
 
 # A worker in GiB, and what each network adds. That of CUDA is a guess.
 _WORKER, _TORCH, _RAFT, _SIGLIP, _CUDA = 1.0, 0.5, 0.5, 2.0, 1.0
+_CHECKS = 0.25  # the small networks of a build, with the part of PyTorch that workers do not share
 
 
 def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     """The host memory of a face worker and of a flow worker."""
     face_torch = config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet
-    face_torch = face_torch or config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
+    checks = config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
     raft, siglip = config.flow.model != "none", config.face.encoder == "siglip"
     networks = _TORCH * (raft or siglip) + _RAFT * raft + _SIGLIP * siglip + _CUDA * on_gpus
     measures = _added_gib(config) + _CUDA * bool(config.run.face.gpus)
-    return _WORKER + _TORCH * face_torch + measures, _WORKER / 2 + networks
+    return _WORKER + max(_TORCH * face_torch, _CHECKS * checks) + measures, _WORKER / 2 + networks
 
 
 def measure_gib(config: CurationConfig) -> float:
