@@ -92,12 +92,12 @@ class Footage:
             spans = self.store.get(SHOTS, [self._shown(sampling), config.model_dump(mode="json")], find)
         # Each frame of a dissolve is a span, and changes too little to be confirmed.
         cuts = [at for (start, at), (_, stop) in pairwise(spans) if min(at - start, stop - at) > 1]
-        false = self._refute(cuts, sampling)
-        return [*pairwise([0, *(stop for _, stop in spans if stop not in false)])]
+        refuted = self._refute(cuts, sampling)
+        return [*pairwise([0, *(stop for _, stop in spans if stop not in refuted)])]
 
     @cached_property
     def changes(self) -> Changes | None:
-        """Those of every source frame of the part; None if the settings need none."""
+        """The changes of every source frame of the part; None if the settings need none."""
         return self._of_every_frame(CHANGES, self._watcher.changes) if self._watches else None
 
     @cached_property
@@ -204,7 +204,7 @@ class Footage:
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
-        thorough = ["thorough", 2] if self._config.overlays.thorough else []
+        thorough = ["thorough", 2] if self._config.overlays.thorough else []  # with the revision of that search
 
         def find() -> Overlays:
             assert self._tools is not None
@@ -262,8 +262,8 @@ class Footage:
         if self.store.reused and self.store.computed == computed:
             # Nothing was decoded. The measures of new windows can still share one pass.
             self.reader._expect(set(sampling.indices.tolist()))
-        false = self._refute(seen.cuts, sampling, panel)
-        return replace(seen, cuts=[at for at in seen.cuts if at not in false])
+        refuted = self._refute(seen.cuts, sampling, panel)
+        return replace(seen, cuts=[at for at in seen.cuts if at not in refuted])
 
     def _refute(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
         """The ``cuts``, as frames of ``sampling``, that ``edits.recheck`` finds to be none."""

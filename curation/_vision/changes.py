@@ -96,7 +96,7 @@ class ChangeFinder:
         self._times_s.append(time_s)
 
     def changes(self, last: int | None = None) -> Changes:
-        """Those of all frames that were added, of which there must be one; or of so many ``last`` ones."""
+        """The changes of all frames that were added, or of so many ``last`` frames. There must be a frame."""
         first = 0 if last is None else len(self) - last
         change, surprise = zip(*self._cells[first:], self._measure(np.zeros_like(self._now)), strict=True)
         return Changes(np.array(self._times_s[first:]), self._size, np.stack(change), np.stack(surprise))

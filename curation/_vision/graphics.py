@@ -39,7 +39,7 @@ class _Shape(NamedTuple):
 
 
 def find_graphics(views: Views) -> Iterator[Mark]:
-    """Those of ``views``. One graphic may have many marks."""
+    """The graphics in ``views``. One graphic may have many marks."""
     gradients = np.stack([take_gradient(grey) for grey in views.small])
     gradients[:, :3] = gradients[:, -3:] = gradients[..., :3] = gradients[..., -3:] = 0  # often a dark line
     lasting: list[Mark] = []

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-import cv2
 import numpy as np
 
 from faceloom.curation._networks.text_networks import Line
@@ -79,15 +78,15 @@ def find_laid_text(views: Views, lines: Sequence[Sequence[Line]]) -> Iterator[Ma
 
 
 def measure_cues(views: Views, at: int, line: Line) -> Cues:
-    """Those of a ``line`` in view ``at``."""
+    """The cues of a ``line`` in view ``at``."""
     box, shape = bound_line(line), views.greys[at].shape
     others = sorted({min(max(at + step, 0), len(views.greys) - 1) for step in _STEPS} - {at})
-    pinned, moved, found = np.transpose([_compare(views, box, at, other) for other in others])
+    pinned, moved, found = np.transpose([*_compare(views, box, at, others)])
     rows, columns = _place(box, views.scale, views.small.shape[1:])
     covered = views.people[:, rows, columns].mean(axis=(1, 2))
     on_person = covered[at]
     # A sign vanishes, too: behind a person, or when the editor zooms into a picture that stood still.
-    change = np.array([np.median(cv2.absdiff(*views.small[[at, other], ::4, ::4])) for other in others])
+    change = np.array([views.measure_change(at, other) for other in others])
     found[(covered[others] > on_person + 0.2) | (change > _ZOOM * (change.min() + 1))] = 1
     behind = np.clip(np.linalg.norm(views.path[others] - views.path[at], axis=1) / 2, on_person, 1)
     off_centre = np.abs(np.divide(box.centre, shape[::-1]) - 0.5)
@@ -114,19 +113,24 @@ def _group_by_place(lines: Sequence[Sequence[Line]]) -> list[list[tuple[int, Lin
     for at, present in enumerate(lines):
         for line in present:
             box = bound_line(line)
-            place = next((known for known in groups if known.iou(box) >= _SAME_PLACE), box)
+            level = (known for known in groups if known.y0 < box.y1 and box.y0 < known.y1)  # a slide has hundreds
+            place = next((known for known in level if known.iou(box) >= _SAME_PLACE), box)
             groups.setdefault(place, []).append((at, line))
     return list(groups.values())
 
 
-def _compare(views: Views, box: Box, at: int, other: int) -> tuple[float, bool, float]:
-    """How well ``box`` of view ``at`` is pinned in the ``other``, whether it has moved, and its best correlation nearby."""
-    patch, there = (views.greys[view][_place(box, 1, views.greys[at].shape)] for view in (at, other))
-    edges, edges_there = take_gradient(patch), take_gradient(there)
-    strength = np.abs(edges)
-    kept = np.mean((np.abs(edges_there - edges) < 0.25 * strength)[strength >= np.quantile(strength, 0.8)])
+def _compare(views: Views, box: Box, at: int, others: Sequence[int]) -> Iterator[tuple[float, bool, float]]:
+    """For each of the ``others``: how well ``box`` of view ``at`` is pinned, whether it moved, and its best correlation."""
+    place = _place(box, 1, views.greys[at].shape)
     own, nearby = (_place(box, views.scale, views.small.shape[1:], reach) for reach in (0, _REACH_PX))
-    matches = correlate(views.small[other][nearby], views.small[at][own])
-    best, in_place = float(matches.max()), matches[own[0].start - nearby[0].start, own[1].start - nearby[1].start]
-    moved = best >= _FOUND and kept < 0.6 and (best > in_place + 0.02 or _shift_px(patch, there) > 0.2)
-    return float(np.interp(kept, (0.3, 0.8), (0, 1))), bool(moved), best
+    patch = views.greys[at][place]
+    edges = take_gradient(patch)
+    strength = np.abs(edges)
+    strong = strength >= np.quantile(strength, 0.8)
+    for other in others:
+        there = views.greys[other][place]
+        kept = np.mean((np.abs(take_gradient(there) - edges) < 0.25 * strength)[strong])
+        matches = correlate(views.small[other][nearby], views.small[at][own])
+        best, in_place = float(matches.max()), matches[own[0].start - nearby[0].start, own[1].start - nearby[1].start]
+        moved = best >= _FOUND and kept < 0.6 and (best > in_place + 0.02 or _shift_px(patch, there) > 0.2)
+        yield float(np.interp(kept, (0.3, 0.8), (0, 1))), bool(moved), best

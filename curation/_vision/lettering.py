@@ -137,7 +137,9 @@ def _ground(picture: np.ndarray, box: Box, scale: float) -> tuple[bool, Box]:
 
 def _place(box: Box, scale: float, shape: tuple[int, ...], margin: float = 0) -> tuple[slice, slice]:
     """The rows and columns of ``box`` (source px) in a picture of this ``shape``, with a ``margin`` in its own px."""
-    limits = np.array(shape[1::-1])
-    low = np.clip(np.array([box.x0, box.y0]) * scale - margin, 0, limits - 1).round().astype(int)
-    high = np.clip(np.array([box.x1, box.y1]) * scale + margin, low + 1, limits).round().astype(int)
-    return slice(low[1], high[1]), slice(low[0], high[0])
+
+    def span(start: float, stop: float, limit: int) -> slice:  # without NumPy, which is slow on single numbers
+        low = round(min(max(start * scale - margin, 0), limit - 1))
+        return slice(low, round(min(max(stop * scale + margin, low + 1), limit)))
+
+    return span(box.y0, box.y1, shape[0]), span(box.x0, box.x1, shape[1])

@@ -19,7 +19,7 @@ _JOINING = np.ones((7, 7), np.uint8)
 
 
 def find_new_colours(views: Views) -> Iterator[Mark]:
-    """Those of ``views``. None is sure, because a thing that somebody holds up looks the same."""
+    """The patches in ``views``. None is sure, because a thing that somebody holds up looks the same."""
     sparse = np.stack([picture[::_STEP_PX, ::_STEP_PX] for picture in views.pictures]) // (256 // _BINS[0])
     colours = np.asarray(np.ravel_multi_index(tuple(np.moveaxis(sparse, 3, 0)), _BINS))
     counts = np.stack([np.bincount(each.ravel(), minlength=len(_VIVID)).reshape(_BINS) for each in colours])

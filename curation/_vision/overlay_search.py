@@ -41,7 +41,7 @@ class OverlaySearch:
         self._people = load(segmentation.read_bytes())
 
     def find(self, frames: Iterable[np.ndarray], times_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> Overlays:
-        """Those in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px."""
+        """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px."""
         # An overlay may come just after the view before its first, and stay until the view after its last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
         sure, likely, halos, possible = (list[TimedBox]() for _ in range(4))

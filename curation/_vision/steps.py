@@ -27,7 +27,7 @@ class Steps:
     """The steps that lead to the source frames at ``times_s[K]``, in the R × C cells of :class:`Changes`.
 
     ``maps[K, 6, R, C]`` (float16) has the optical ``FLOW`` back to the frame before, as x and y in cells. The others are in
-    grey levels: the ``CHANGE`` without that of the light, the ``REST`` of it that the flow does not explain, the ``DETAIL``
+    grey levels: the ``CHANGE`` apart from the light, the ``REST`` of it that the flow does not explain, the ``DETAIL``
     that both frames have, and the change of the ``LIGHT``.
     ``suspects[S, 3]`` are places in these: of each sudden step, and of the liveliest step just before and just after it.
     ``keys[K]`` marks the steps from a predicted frame to a key frame.

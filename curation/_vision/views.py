@@ -1,7 +1,7 @@
 """Some seconds of a shot, as the thorough search for overlays sees them."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
 from typing import NamedTuple
@@ -38,6 +38,7 @@ class Views:
     pictures: Sequence[np.ndarray]
     faces: Sequence[Sequence[Box]]
     masks: Sequence[np.ndarray]
+    _changes: dict[tuple[int, int], float] = field(default_factory=dict, init=False)
 
     @cached_property
     def greys(self) -> list[np.ndarray]:
@@ -46,7 +47,7 @@ class Views:
 
     @cached_property
     def small(self) -> np.ndarray:
-        """The same at ``scale``; uint8 ``[N, h, w]``."""
+        """The grey pictures at ``scale``; uint8 ``[N, h, w]``."""
         return np.stack([shrink_to(grey, _SMALL_PIXELS) for grey in self.greys])
 
     @property
@@ -61,7 +62,7 @@ class Views:
 
     @cached_property
     def near_people(self) -> np.ndarray:
-        """The same with a rim for hair and fingers."""
+        """Where people are, with a rim for hair and fingers; bool ``[N, h, w]``."""
         return np.stack([cv2.dilate(each.view(np.uint8), np.ones((13, 13), np.uint8)) > 0 for each in self.people])
 
     @cached_property
@@ -75,6 +76,12 @@ class Views:
                 moved = cv2.calcOpticalFlowPyrLK(before, after, points, points.copy(), winSize=(13, 13))[0]
                 steps[at + 1] = np.median((moved - points).reshape(-1, 2), axis=0)
         return steps.cumsum(axis=0)
+
+    def measure_change(self, at: int, other: int) -> float:
+        """The median difference between two views, in grey levels."""
+        if (at, other) not in self._changes:
+            self._changes[at, other] = float(np.median(cv2.absdiff(*self.small[[at, other], ::4, ::4])))
+        return self._changes[at, other]
 
 
 def shrink_to(picture: np.ndarray, pixels: int) -> np.ndarray:

@@ -6,6 +6,8 @@ import pytest
 
 from bench import jump_cuts
 from bench.verdicts.labelling import Video
+from faceloom.curation._analyse.store import Store, results_in
+from faceloom.curation._analyse.tables import STEPS
 from faceloom.curation._vision import steps
 from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.edits import EditConfig, find_edits
@@ -113,3 +115,13 @@ def test_the_model_can_be_fitted_again(talk):
     examples = [each for each in jump_cuts.make_examples(take, video) if each.features is not None]
     weights = jump_cuts.fit(examples)
     assert np.mean([(weigh(each.features, weights) > 0) == each.is_cut for each in examples]) > 0.9
+
+
+@pytest.mark.parametrize("jolt_px", [0, 4])
+def test_stored_steps_are_the_fresh_ones_also_of_a_frozen_picture(talk, jolt_px):
+    store, fresh = Store("a", "source"), watch([talk[0]] * 8 + [move(talk[0], jolt_px)] * 8).steps
+    store.note(STEPS, [], fresh)
+    (stored,) = results_in(store.tables(), STEPS)
+    assert len(fresh.suspects) == bool(jolt_px)
+    for name, values in vars(fresh).items():
+        np.testing.assert_array_equal(getattr(stored, name), values, strict=True)

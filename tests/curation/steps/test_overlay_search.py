@@ -8,7 +8,7 @@ from bench.overlay_weights import print_fit
 from faceloom.curation._networks.text_networks import LineFinder
 from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.laid_text import Cues
-from faceloom.curation._vision.lettering import follow_lettering
+from faceloom.curation._vision.lettering import _place, follow_lettering
 from faceloom.curation._vision.overlay_search import OverlaySearch
 from faceloom.curation._vision.overlays import overlays_of
 from faceloom.landmarks.landmarker import Box
@@ -120,3 +120,20 @@ def test_the_plain_search_still_finds_a_logo(task_file):
         watcher.add(at, cv2.resize(frame[..., 0], watcher.shape))
     lines = follow_lettering(frames, [[FACE]] * 2, LineFinder(finder, "a test"))
     assert find_times(overlays_of(lines, np.arange(2), watcher.changes(), [[FACE]] * 2).sure, logo) == (0, 1)
+
+
+@pytest.mark.parametrize(
+    ("box", "place"),
+    [
+        (Box(9, 11, 20.8, 21.2), np.s_[4:12, 4:11]),
+        (Box(-9, -9, -5, 99), np.s_[0:20, 0:1]),
+        (Box(70, 50, 80, 60), np.s_[19:20, 29:30]),
+    ],
+)
+def test_a_box_has_at_least_one_px_inside_the_picture(box, place):
+    assert _place(box, 0.5, (20, 30), margin=1) == place
+
+
+@pytest.mark.parametrize("shape", [(16, 16), (21, 641), (641, 21)])
+def test_black_frames_of_any_shape_have_no_overlays(search, shape):
+    assert search(np.zeros((4, *shape, 3), np.uint8)) == ([], [])
