@@ -34,7 +34,7 @@ from tests.e2e.command import kill_with_descendants, tree
 ROOT = Path(__file__).parents[1]
 CUTS = {
     "yaw": ("--set", "motion.max_yaw_deg=55"),
-    "hands": ("--set", "occlusion.max_hand_share=0.5"),
+    "hands": ("--set", "measures.cover.max_time_s=2"),
     "upscale": ("--set", "crop.max_upscale=2"),
     "length": ("--frames", "49"),
     "framing": ("--framing", "close"),

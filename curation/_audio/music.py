@@ -20,7 +20,7 @@ _FLOOR = 10 ** (-60 / 20)  # of the mean amplitude; fainter sounds do not count
 
 def read_weights() -> dict[str, np.ndarray]:
     """The matrices of the layers ``frame``, ``clip`` and ``score``. The last row of each is its bias."""
-    with np.load(WEIGHTS) as stored:
+    with np.load(WEIGHTS, allow_pickle=False) as stored:
         return {name: stored[name].astype(np.float32) for name in stored}
 
 

@@ -20,6 +20,7 @@ from faceloom.curation._framing.surroundings import Surroundings
 from faceloom.landmarks.landmarker import Box
 
 _SCALES = 12
+_MOST_EDGES = 32  # on each side: a slide has hundreds of boxes, and the time would grow with their cube
 _SPARING = 8 / 9  # of the limit on enlargement; the rest is only for a crop that needs it
 _SHOULDERS = 0.5  # in faces, below the box of the head
 _ARMS, _TRUNK = 0.7, 2.0  # in heads, beside and below the head
@@ -102,7 +103,9 @@ class _Search:
         """Where crops of ``lengths[S, 1, 1]`` may begin along ``axis``, ``[S, N, 1]``: as ``wanted``, or against a box."""
         (low, high), (edge, extent) = corners([self.subject._core])[0, axis::2], self.subject.content[axis::2]
         starts, stops = np.unique(np.floor(self.boxes[:, axis])), np.unique(np.ceil(self.boxes[:, axis + 2]))
-        places = np.hstack([wanted, starts[starts >= high, None] - lengths, stops[stops <= low, None] + 0 * lengths])
+        edges = starts[starts >= high], stops[stops <= low][::-1]  # the nearest to the head first
+        after, before = (each[:: 1 + len(each) // _MOST_EDGES, None] for each in edges)
+        places = np.hstack([wanted, after - lengths, before[::-1] + 0 * lengths])
         places = np.clip(places, np.minimum(low, high - lengths), np.maximum(low, high - lengths))
         return np.asarray(np.clip(places.round(), edge, edge + extent - lengths))
 

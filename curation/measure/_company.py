@@ -39,7 +39,7 @@ class Company(Measure):
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
         """A function from a frame to its share."""
-        describe, fitted = load_describer(), np.load(FITTED)
+        describe, fitted = load_describer(), np.load(FITTED, allow_pickle=False)
         return lambda frame: measure_share(describe(frame), fitted)
 
     def __call__(self, window: Window) -> dict[str, float | None]:

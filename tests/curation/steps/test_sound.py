@@ -55,7 +55,7 @@ def heard(path: Path, someone: Talker, starts: tuple[int, ...] = (), tools: Soun
     record = LandmarkRecord(
         points, np.zeros((count, 52), np.float32), np.tile(POSE, (count, 1, 1)), found, WIDTH, HEIGHT
     )
-    track: Any = SimpleNamespace(record=record, starts=np.isin(np.arange(count), starts))
+    track: Any = SimpleNamespace(record=record, skin=np.zeros((count, 1, 3)), starts=np.isin(np.arange(count), starts))
     sampling = Sampling(np.arange(count), someone.times_s, FPS, count / FPS)
     no_census: Any = None
     clip = FollowedClip("clip", sampling, no_census, np.ones(count, bool), track, CANONICAL)

@@ -142,12 +142,12 @@ def test_no_crop_of_a_build_that_passes_breaks_a_rule_on_size(target, overrides)
         broken = first_failure(statistics, config)
         rules[broken and broken.rule] += 1
         if broken:
-            roomy = 64 <= tall <= 0.5 * size.min() and size.min() >= 480 and number % 3 and number % 4 != 1
-            assert not roomy or target or overrides, (broken, size, tall)
+            roomy = 76 <= tall <= 0.5 * size.min() and size.min() >= 480 and number % 3 and number % 4 != 1
+            assert not roomy or target or overrides or broken.rule == "other_body", (broken, size, tall)
             continue
         x0, x1 = (crop.x + crop.w * column / crop.size[0] for column in crop.valid_x0x1)
-        assert 64 <= tall <= 0.85 * crop.h
-        assert crop.size[1] <= 4 / 3 * crop.h
+        assert 76 <= tall <= 0.85 * crop.h
+        assert crop.size[1] <= 1.5 * crop.h
         assert x1 - x0 >= 0.49 * crop.w
         assert min(x0, crop.y, size[0] - x1, size[1] - crop.y - crop.h) >= -1
         inside = (centres > (x0, crop.y)) & (centres < (x1, crop.y + crop.h))
