@@ -32,7 +32,7 @@ def find_enlargement(frames: Sequence[np.ndarray]) -> float:
         # Borders and a codec's blocks leave a whole row of mirrors.
         rivals = np.r_[mirrors[lines // 2 + 4 : lines - 3], mirrors[lines + 4 : 2 * lines - 3]]
         if lines >= _LEAST_LINES and mirrors[lines] - rivals.max() >= _LEAST_LEAD:
-            return side / lines
+            return float(side / lines)
     return 1.0
 
 
