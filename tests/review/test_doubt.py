@@ -23,11 +23,10 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
     assert doubts.words(3)[0] == "head turned to the side"
 
 
-def test_a_build_doubts_a_poor_picture_but_not_a_face_with_little_contrast():
+def test_a_build_doubts_a_poor_picture_but_not_by_a_rule_that_is_off():
     statistics = {
         "picture_blur_px": np.array([3.1, 1, 1]),
         "picture_compression": np.array([0.3, 0.8, 0.3]),
-        "sharpness": np.array([400, 400, 40.0]),
         "occluded_share": np.array([0, 0, 0.6]),
     }
     doubts = Doubts.of(statistics, 3, Recipe().settings())
