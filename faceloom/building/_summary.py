@@ -11,14 +11,12 @@ from faceloom.building._curating import Curated
 from faceloom.building._decisions.steps import count_drops
 from faceloom.building._display import next_command, review_lines, yield_lines
 from faceloom.building._exporting import Exported
+from faceloom.building._looks import squeezed_lines, uneven_lines, ungraded_lines
 from faceloom.building._people import People
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._setup import Setup
-from faceloom.building._squeezed import squeezed_lines
-from faceloom.building._uneven import uneven_lines
-from faceloom.building._ungraded import ungraded_lines
 from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._other_voices import samples_with_other_voice
 from faceloom.curation.config import CurationConfig

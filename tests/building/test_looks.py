@@ -8,8 +8,7 @@ from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import SiglipConfig, SiglipModel
 
 from faceloom.building._drawn import drawn_lines
-from faceloom.building._squeezed import squeezed_lines
-from faceloom.building._ungraded import ungraded_lines
+from faceloom.building._looks import squeezed_lines, ungraded_lines
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip

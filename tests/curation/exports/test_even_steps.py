@@ -6,7 +6,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.building._uneven import uneven_lines
+from faceloom.building._looks import uneven_lines
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._reframing import Shapes
