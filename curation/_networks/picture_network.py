@@ -42,10 +42,7 @@ def normalise(patch: np.ndarray) -> np.ndarray:
 
 
 def run_network(weights: Mapping[str, np.ndarray], patch: np.ndarray) -> np.ndarray:
-    """``[3]``: the logarithm of the detail per px if ``patch`` is coarse; the same if it is fine; its compression.
-
-    Without torch, which a face worker need not import.
-    """
+    """``[3]``: the logarithm of the detail per px if ``patch`` is coarse; the same if it is fine; its compression."""
     values = normalise(patch)[..., None]
     for at, stride in enumerate(STRIDES):
         kernels = weights[f"{2 * at}.weight"]

@@ -172,7 +172,8 @@ def _renewed(
     if target.speech is None or not rows:
         return {row["clip_id"]: row | {"caption": captions[row["clip_id"]]} for row in rows}
     frames = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
-    words, music, new = said_in(dataset, part, target, lengths, frames), find_music(dataset, part), {}
+    words, new = said_in(dataset, part, target, lengths, frames), {}
+    music = find_music(dataset, part) if target.speech else set()
     for row in rows:
         caption, said = captions[row["clip_id"]], words.get(row["clip_id"])
         cells = {"description": caption, "words": said and said.understood}
