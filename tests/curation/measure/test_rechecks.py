@@ -8,7 +8,7 @@ from bench import jump_cuts
 from bench.verdicts.labelling import Video
 from faceloom.curation._analyse.store import Store, results_in
 from faceloom.curation._analyse.tables import STEPS
-from faceloom.curation._vision import steps
+from faceloom.curation._vision import rechecks, steps
 from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.edits import EditConfig, find_edits
 from faceloom.curation._vision.jumps import weigh
@@ -66,6 +66,12 @@ def test_lost_frames_are_no_cut_but_a_second_is(talk):
     held = [move(frame, 0.5 * at - 12) for at, frame in enumerate(talk[:80])]
     assert edits(held[:AT] + held[AT + 2 : 50])[1] == []
     assert edits(held[:AT] + held[AT + 30 :])[1] == [AT]
+
+
+@pytest.mark.parametrize(("odds", "left_out", "cuts"), [(0.5, 0, []), (0.5, 30, [AT]), (3.0, 0, [AT])])
+def test_an_unsure_model_needs_the_first_opinion(talk, monkeypatch, odds, left_out, cuts):
+    monkeypatch.setattr(rechecks, "rate_jumps", lambda *_: np.where(np.arange(50) == AT, odds, -np.inf))
+    assert edits([*talk[:AT], *talk[AT + left_out : 50 + left_out]])[1] == cuts
 
 
 def test_a_stutter_adds_no_cuts(talk):
