@@ -16,46 +16,45 @@ import ray
 from numpy.typing import NDArray
 
 from faceloom.curation._clock import StepClock
-from faceloom.curation._framing.crop import CropWindow, render_window
-from faceloom.curation._framing.planes import Cropper, Picture
+from faceloom.curation._framing.crop import render_window
+from faceloom.curation._framing.planes import Cropper
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.exports._copying import Written, _sha256, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._precuts import Precut, can_precut, precut_path
-from faceloom.curation.exports._references.origins import Candidates, Kind, Origin, cells
+from faceloom.curation.exports._references.origins import Kind, Origin
 from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._repeats import RepeatWatch, share_foreseen, share_in, too_few_frames
+from faceloom.curation.exports._takes import KeptClip as KeptClip
+from faceloom.curation.exports._takes import Take
 from faceloom.curation.exports._timeline import (
     UnfitError,
     as_curated,
     on_timeline,
-    read_evenly,
     shown_frames,
     sound_start_s,
     window_of,
     with_audio,
 )
-from faceloom.curation.exports._words import Transcript, prompt, with_references
-from faceloom.curation.exports.drivers import Driver, same_moments, window_around
+from faceloom.curation.exports._words import prompt, with_references
+from faceloom.curation.exports.drivers import same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
 from faceloom.curation.footage._combing.repair import Combing
-from faceloom.curation.footage._exact_rgb import ExactRgb
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
-from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards._format.storage import make_folder, remove_files, replacement, write_atomic
 from faceloom.shards.dataset import tar_path
-from faceloom.shards.index import DamageError, Entry, read_field
+from faceloom.shards.index import DamageError, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
@@ -65,31 +64,6 @@ from faceloom.weights.node_models import bring_to_node
 _USUAL = SampleVideoConfig()
 _REFERENCE_META = "reference.json"
 """In the entries of a clip: the ``meta.json`` of the sample that its ``reference.jpg`` is from."""
-
-
-@dataclass(frozen=True)
-class KeptClip:
-    """A sample of ``part``, where its fields lie there, and its caption in the export."""
-
-    part: int
-    clip: Clip
-    clip_id: str
-    entries: Mapping[str, Entry]
-    """By field; ``reference.jpg`` may be that of another sample of the clip."""
-    caption: str
-    driver: Driver | None = None
-    """If the model learns from pairs: the other video of one, unless the clip's source is in none."""
-    said: Transcript | None = None
-    unfit: str | None = None
-    """Why the clip is left out, if that is known before it is cut."""
-    one_voice: bool = False
-    """Whether it is also left out if it is longer than its sample, and has another voice there."""
-    _candidates: Candidates | None = None
-    """For its reference image and voice; None if the export does not say where those are from."""
-    _judged: Judged | None = None
-    _has_music: bool = False
-    _cut: str | None = None
-    """The id of the decision, if a reviewer has cut the clip. Then no rule leaves it out."""
 
 
 @dataclass(frozen=True)
@@ -108,28 +82,6 @@ class Cut:
     _origins: Mapping[Kind, Origin] = field(default_factory=dict)
     _description: str | None = None
     """The caption that the prompt was made of."""
-
-
-@dataclass(frozen=True)
-class _Take:
-    """What is cut: the first ``frames`` of those ``shown`` of the source, in ``crop``. Later files need the rest."""
-
-    kept: KeptClip
-    meta: dict[str, Any]
-    probed: Probe
-    shown: NDArray[np.int64]
-    frames: int
-    crop: CropWindow
-    landmarks: NDArray[np.uint16]
-    landmarks_s: NDArray[np.float64]
-    """The times of the sample's landmarks."""
-    reader: FrameReader | None = None
-    """One that may have the frames in memory."""
-
-    @property
-    def sound_start_s(self) -> float:
-        """When the audio begins that belongs to the first frame, on the source's clock."""
-        return sound_start_s(self.meta)
 
 
 class ClipCutter:
@@ -226,7 +178,7 @@ class ClipCutter:
                 sound, rate, origins["voice"] = voice
                 _write_wav(self._path("voice", kept), sound, rate)
             kept = self._with_prompt(kept, take.sound_start_s, take.frames, has_voice=voice is not None)
-            self._write_caption(kept, self._describe(replace(take, kept=kept), origins) if target.together else {})
+            self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
 
     def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Cut | None:
@@ -304,7 +256,7 @@ class ClipCutter:
     def _field(self, kept: KeptClip, name: str) -> Any:
         return decode_field(name, self._bytes(kept, name))
 
-    def _take(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> _Take:
+    def _take(self, kept: KeptClip, sample: dict[str, Any], clock: StepClock) -> Take:
         """Open the source, and do :meth:`_choose`."""
         with clock.step("read"):
             landmarks = self._field(kept, "landmarks.u16.npy")
@@ -315,7 +267,7 @@ class ClipCutter:
 
     def _choose(
         self, kept: KeptClip, sample: dict[str, Any], landmarks: NDArray[np.uint16], probed: Probe, clock: StepClock
-    ) -> _Take:
+    ) -> Take:
         """Choose frames and crop. Raises :class:`UnfitError` if there are none that the model can use."""
         target = self._target
         meta = long_enough(sample, target.fps, self._lengths[-1])
@@ -337,9 +289,9 @@ class ClipCutter:
                 crop, unfit = self._reframer.frame(probed, shown, target.fps, dequantise(landmarks), landmarks_s, meta)
                 if unfit and not kept._cut:
                     raise UnfitError(unfit)
-        return _Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
+        return Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
 
-    def _make_videos(self, take: _Take, track: NDArray[np.float32] | None) -> Written | None:
+    def _make_videos(self, take: Take, track: NDArray[np.float32] | None) -> Written | None:
         """Raises :class:`UnfitError`, and leaves no file, if the clip stutters."""
         watch = RepeatWatch(take.crop.size, self._target.fps)
         written = self._copy_or_write_videos(take, track, watch)
@@ -351,7 +303,7 @@ class ClipCutter:
         if self._max_repeated_share is not None and share > self._max_repeated_share:
             raise UnfitError(too_few_frames(share, self._max_repeated_share, self._target.fps))
 
-    def _discard_if_it_stutters(self, take: _Take, watch: RepeatWatch) -> None:
+    def _discard_if_it_stutters(self, take: Take, watch: RepeatWatch) -> None:
         """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
         if self._max_repeated_share is None or take.kept._cut or watch.is_far_below(self._max_repeated_share):
             return
@@ -363,7 +315,7 @@ class ClipCutter:
             raise
 
     def _copy_or_write_videos(
-        self, take: _Take, track: NDArray[np.float32] | None, watch: RepeatWatch
+        self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch
     ) -> Written | None:
         """``inputs`` must name all that :meth:`_write_videos` reads."""
         if self._earlier is None:
@@ -383,7 +335,7 @@ class ClipCutter:
         paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
 
-    def _write_videos(self, take: _Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
+    def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
         """Write the clip and, if the model reads them, the face alone and the skeleton, in one pass over the source."""
         target, kept, meta = self._target, take.kept, take.meta
         body = None if self._poses is None else self._poses.follow(target.fps)
@@ -394,10 +346,9 @@ class ClipCutter:
             rate = AUDIO_RATE if target.track is None else target.track[0]
             video = stack.enter_context(self._video("video", kept, track, rate))
             face = stack.enter_context(self._video("face", kept)) if "face" in target.parts else None
-            faces = Counter(self._begun_later(take, target.delay))
-            for number, (picture, frame) in enumerate(
-                self._read(take, take.reader or FrameReader(take.probed), needs_rgb)
-            ):
+            faces = Counter(take.list_delayed(target.delay))
+            pictures = take.read(target.fps, even=self._even, quick=self._compression.quick, needs_rgb=needs_rgb)
+            for number, (picture, frame) in enumerate(pictures):
                 if number < take.frames:
                     video.add(picture)
                     if self._max_repeated_share is not None:
@@ -410,24 +361,9 @@ class ClipCutter:
                     for _ in range(faces[number]):
                         face.add(cut_face(frame, boxes[number]))
         if body is not None:
-            self._write_skeleton(take, body.points()[self._begun_later(take, target.delay)])
+            self._write_skeleton(take, body.points()[take.list_delayed(target.delay)])
 
-    def _read(self, take: _Take, reader: FrameReader, needs_rgb: bool) -> Iterator[tuple[Picture, np.ndarray | None]]:
-        """The crop of each shown frame; and the whole frame, at least if the caller ``needs_rgb``."""
-        quick = self._compression.quick
-        if self._even:
-            for pixels in read_evenly(take.probed, take.shown, self._target.fps):
-                yield render_window(pixels, take.crop, quick), pixels
-            return
-        cropper, rgb = Cropper(reader, take.crop, quick), ExactRgb(reader)
-        for index, frame in reader._stored(take.shown):
-            yield cropper.render(frame, index), rgb.convert(frame, index) if needs_rgb else None
-
-    def _begun_later(self, take: _Take, delay: int) -> list[int]:
-        """Which of the shown frames a file has that begins ``delay`` frames after the video. The last one may repeat."""
-        return [min(number + delay, len(take.shown) - 1) for number in range(take.frames)]
-
-    def _write_skeleton(self, take: _Take, points: NDArray[np.float32]) -> None:
+    def _write_skeleton(self, take: Take, points: NDArray[np.float32]) -> None:
         crop = take.crop
         points = in_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
         if "points" in self._target.parts:
@@ -437,7 +373,7 @@ class ClipCutter:
                 for each in points:
                     video.add(draw(each, crop.size))
 
-    def _write_driver(self, take: _Take, clock: StepClock) -> None:
+    def _write_driver(self, take: Take, clock: StepClock) -> None:
         """Write the same time of the other video. Raises :class:`UnfitError` if there is none."""
         kept, probed, shown = take.kept, take.probed, take.shown
         driver = kept.driver
@@ -459,10 +395,10 @@ class ClipCutter:
             for picture in Cropper(FrameReader(other), window, self._compression.quick).read(frames):
                 video.add(picture)
 
-    def _track(self, take: _Take) -> NDArray[np.float32] | None:
+    def _track(self, take: Take) -> NDArray[np.float32] | None:
         return None if self._target.track is None else self._sound(take, 0, *self._target.track)
 
-    def _sound(self, take: _Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
+    def _sound(self, take: Take, delay: int, rate: int, channels: int) -> NDArray[np.float32] | None:
         """The audio ``[channels, N]`` from ``delay`` frames after the video's start, exactly as long as the video.
 
         Raises :class:`UnfitError` if there is none, but the model needs it.
@@ -479,12 +415,12 @@ class ClipCutter:
             raise UnfitError("its sound could not be decoded" if audio == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
 
-    def _write_sound(self, take: _Take) -> None:
+    def _write_sound(self, take: Take) -> None:
         """Write the audio as mono at 16 kHz, if there is any."""
         if (sound := self._sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
             _write_wav(self._path("sound", take.kept), sound, SOUND_RATE)
 
-    def _voice(self, take: _Take) -> tuple[NDArray[np.float32], int, Origin] | None:
+    def _voice(self, take: Take) -> tuple[NDArray[np.float32], int, Origin] | None:
         """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
         target, candidates = self._target, take.kept._candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
@@ -495,7 +431,7 @@ class ClipCutter:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return found and (found[0], rate, found[1])
 
-    def _write_reference(self, take: _Take) -> Origin | None:
+    def _write_reference(self, take: Take) -> Origin | None:
         """Returns where it is from, if the export is to say that."""
         kept, path = take.kept, self._path("reference", take.kept)
         found = kept._candidates and self._taker.image(kept.clip_id, kept._candidates, take.crop.size, self._target.fps)
@@ -507,7 +443,7 @@ class ClipCutter:
             if kept._candidates is None:
                 return None
             other = self._near(kept)
-            return _of_same_shot(take, other, _reference_at(other, take.probed))
+            return take.name_origin(other, _reference_at(other, take.probed))
         image, origin = found or self._reference(take)
         quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
         write_atomic(path, cv2.imencode(path.suffix, image[..., ::-1], quality)[1].tobytes())
@@ -516,7 +452,7 @@ class ClipCutter:
     def _near(self, kept: KeptClip) -> Any:
         return decode_field("meta.json", self._bytes(kept, _REFERENCE_META))
 
-    def _reference(self, take: _Take) -> tuple[NDArray[np.uint8], Origin]:
+    def _reference(self, take: Take) -> tuple[NDArray[np.uint8], Origin]:
         """The reference frame of another sample of the track, if its crop has the clip's size; else the clip's own."""
         other = self._near(take.kept)
         crop = stored_frame(other) if self._reframer is None else None
@@ -526,7 +462,7 @@ class ClipCutter:
         if crop is take.crop:
             at = int(np.clip(at, take.shown[0], take.shown[-1]))  # the crop was judged only there
         probed = replace(take.probed, _combing=Combing.of_meta(other, take.probed.pts_s))
-        return render_window(next(FrameReader(probed).frames([at])), crop), _of_same_shot(take, other, at)
+        return render_window(next(FrameReader(probed).frames([at])), crop), take.name_origin(other, at)
 
     def _write_caption(self, kept: KeptClip, details: Mapping[str, Any]) -> None:
         """Write the file beside the video, if the trainer reads one. As JSON, it also has the ``details``."""
@@ -534,25 +470,6 @@ class ClipCutter:
             path, known = self._path("caption", kept), {"caption": kept.caption, **details}
             text = json.dumps(known, ensure_ascii=False) if path.suffix == ".json" else kept.caption
             write_atomic(path, text.encode())
-
-    def _describe(self, take: _Take, origins: Mapping[Kind, Origin]) -> dict[str, Any]:
-        """What the video shows of which source."""
-        kept, probed, crop = take.kept, take.probed, take.crop
-        start_s, end_s = (round(float(probed.pts_s[at] - probed.pts_s[0]), 6) for at in take.shown[[0, -1]])
-        return {
-            "fps": self._target.fps,
-            "frames": take.frames,
-            "width": crop.size[0],
-            "height": crop.size[1],
-            "dataset": kept.clip.dataset,
-            "source": kept.clip.source_key,
-            "start_s": start_s,
-            "end_s": end_s,
-            "source_wh": take.meta["source_wh"],
-            "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
-            **cells(origins),
-            **({} if kept.said is None else {"transcript": kept.said.understood, "language": kept.said.language}),
-        }
 
 
 CutWorker: Any = ray.remote(ClipCutter)
@@ -569,11 +486,6 @@ def _judge_voices(kept: KeptClip, meta: dict[str, Any]) -> KeptClip:
 def _reference_at(meta: dict[str, Any], probed: Probe) -> int:
     """The number in the source of a sample's reference frame."""
     return int(np.abs(probed.pts_s - on_timeline(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
-
-
-def _of_same_shot(take: _Take, meta: dict[str, Any], at: int) -> Origin:
-    time_s = float(take.probed.pts_s[at] - take.probed.pts_s[0])
-    return Origin(meta["clip_id"], take.kept.clip.source_key, time_s, "the same shot")
 
 
 def _has_skeleton(target: Target) -> bool:
