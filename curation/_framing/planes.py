@@ -52,18 +52,19 @@ class Cropper:
         if self._probed.codec in _CENTRED or frame.planes[1].width == frame.width:
             moved = 0.0, 0.0
         step = luma.shape[1] // colours[0].shape[1], len(luma) // len(colours[0])
-        y, u, v = _convert_to_bt601(
+        converted = _convert_to_bt601(
             render_window(luma, window, self._quick),
             [_render_chroma(each, window, step, moved) for each in colours],
             _WEIGHTS[_matrix_of(frame)],
             full=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
         )
-        (width, height), (x0, x1) = window.size, window.valid_x0x1
-        planes = np.concatenate([y, np.concatenate([u, v]).reshape(-1, width)])
-        chroma = planes[height:].reshape(height, -1)
-        planes[:height, :x0] = planes[:height, x1:] = _BLACK
-        chroma[:, : x0 // 2] = chroma[:, (x1 + 1) // 2 :] = _GREY
-        return av.VideoFrame.from_ndarray(planes, format="yuv420p")
+        crop, (x0, x1) = av.VideoFrame(*window.size, "yuv420p"), window.valid_x0x1
+        y, u, v = map(_as_array, crop.planes)
+        y[:], u[:], v[:] = converted
+        y[:, :x0] = y[:, x1:] = _BLACK
+        for chroma in (u, v):
+            chroma[:, : x0 // 2] = chroma[:, (x1 + 1) // 2 :] = _GREY
+        return crop
 
     def _is_plain(self, frame: av.VideoFrame) -> bool:
         """Whether the frame has three planes of bytes, the colours of SDR, and its displayed size with even sides."""
