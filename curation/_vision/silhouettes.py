@@ -11,6 +11,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation._vision.character import CharacterConfig
+from faceloom.curation._vision.shrinking import average_areas
 from faceloom.curation._vision.spans import _around, runs_of
 from faceloom.curation._vision.timed_boxes import around
 from faceloom.landmarks.landmarker import Box, Face, Region
@@ -62,7 +63,7 @@ class SilhouetteFinder:
             to_part, flags = np.array([[step, 0.0, 0], [0, 1, 0]]), cv2.INTER_NEAREST | cv2.WARP_INVERSE_MAP
             part = cv2.warpAffine(part, to_part, (-(-w // step), len(part)), flags=flags)
         # As in MediaPipe's graph: stretched to a square, from 0 to 1. The output is a probability.
-        square = cv2.resize(part, (_INPUT_PX, _INPUT_PX), interpolation=cv2.INTER_AREA)
+        square = average_areas(part, (_INPUT_PX, _INPUT_PX))
         return np.asarray(self._network(square / np.float32(255))[0][0, :, :, 0])
 
 

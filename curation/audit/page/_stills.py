@@ -12,6 +12,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._vision.shrinking import average_areas
 from faceloom.curation.audit.page._budget import Wish, choose_frames, count_ways
 from faceloom.curation.audit.page._sources import Readers, note_of, read_apart
 from faceloom.curation.footage._photo_file import shrink_photo
@@ -131,4 +132,4 @@ def resize(frame: np.ndarray, size: Sequence[int]) -> np.ndarray:
     """``frame[H, W, 3]`` in ``size`` (width, height). It is halved first, which OpenCV does far faster than other ratios."""
     while frame.shape[1] >= 2 * size[0] and frame.shape[0] >= 2 * size[1]:
         frame = cv2.resize(frame, None, fx=0.5, fy=0.5, interpolation=cv2.INTER_AREA)
-    return np.asarray(cv2.resize(frame, size, interpolation=cv2.INTER_AREA))
+    return average_areas(frame, size)

@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._vision.shrinking import shrunk
+from faceloom.curation._vision.shrinking import average_areas, shrunk
 
 
 @pytest.fixture(scope="module")
@@ -26,3 +26,22 @@ def test_grey_and_narrow_pictures(picture: np.ndarray) -> None:
     assert shrunk(picture[..., 0], 256).shape == (144, 256)
     assert shrunk(picture[:, :256], 256).shape == (1080, 256, 3)
     assert shrunk(picture[:1], 256).shape == (1, 256, 3)
+
+
+def test_areas_have_the_same_bytes_as_in_opencv():
+    random = np.random.default_rng(0)
+    usual = [
+        (180, 320, 144, 256),
+        (270, 480, 144, 256),
+        (480, 270, 455, 256),
+        (720, 1280, 414, 736),
+        (480, 720, 128, 192),
+    ]
+    for rows, columns, height, width in [
+        *usual,
+        (7, 5, 1, 2),
+        *random.integers(1, [400, 400, 150, 150], (200, 4)).tolist(),
+    ]:
+        picture = random.integers(0, 256, (2 * rows, columns + 1, 3), np.uint8)[::2, 1:]
+        expected = cv2.resize(picture, (width, height), interpolation=cv2.INTER_AREA)
+        assert np.array_equal(average_areas(picture, (width, height)), expected), (rows, columns, height, width)
