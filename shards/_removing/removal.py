@@ -1,5 +1,6 @@
 """Removes clips from one dataset: from its ledger, its shards, all its layers and whatever else lies beside them."""
 
+import os
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
@@ -59,6 +60,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.relations import RELATIONS_NAME, find_relations
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.storage.location import is_remote
 
 
 def remove_clips(
@@ -320,8 +322,12 @@ class _Removal:
 
 def _remove_uncommitted(root: Path) -> None:
     """Delete what an interrupted run has written of blocks that it did not commit. It would write them again."""
-    remove_folder(root / TRIAL_FOLDER)
-    remove_folder(root / _PRECUT_FOLDER)
+    for folder in (root / TRIAL_FOLDER, root / _PRECUT_FOLDER):
+        remove_folder(folder)
+        if not is_remote(folder) and os.path.lexists(folder):  # a link, or another user's files
+            raise UserError(
+                f"{folder} may hold this footage, but cannot be deleted; delete it and its files, then run this again"
+            )
     layers = {BASE_LAYER: (LEDGER_FOLDER,)} | {name: (LAYERS_FOLDER, name) for name in layer_names(root)}
     committed = {
         layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}

@@ -139,6 +139,20 @@ def test_a_kind_is_damaged_deleted_repacked_cut_again_and_taken_down(made, kind,
 
 
 @pytest.mark.e2e
+def test_a_takedown_gives_no_receipt_while_it_cannot_delete_the_clips_in_progress(made, run, tmp_path):
+    folder, (_, person, *_) = made
+    root = shutil.copytree(folder / "full", tmp_path / "dataset", ignore=shutil.ignore_patterns("driver*"))
+    (link := root / "clips-in-progress").symlink_to(link.rename(tmp_path / "larger disk"))
+    receipts = sorted(root.glob("takedowns/*"))
+    code, _, errors = run("takedown", root, "--person", person)
+    assert (code, sorted(root.glob("takedowns/*"))) == (2, receipts)
+    assert "clips-in-progress may hold this footage" in errors
+    link.unlink()
+    done(run("takedown", root, "--person", person))
+    assert len([*root.glob("takedowns/*")]) > len(receipts)
+
+
+@pytest.mark.e2e
 def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, run, monkeypatch):
     monkeypatch.chdir(made[0])
     said = done(run(*REVIEWED, "--out", "again", "--reuse", "reviewed"))
