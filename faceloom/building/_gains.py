@@ -60,6 +60,8 @@ class _Loss:
     lost_s: float
     likely_s: float
     """The part of that which is within reach."""
+    unseen_s: float
+    """The part of ``likely_s`` that was too short to be analysed, and so gives no sure gain."""
     work_s: float
 
     @property
@@ -73,15 +75,15 @@ def estimate_gains(dataset: Path, questions: Sequence[Question], footage_s: floa
     Raises :class:`UserError` if the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips, drawn_s = _drawn(dataset, parts, _LEDGER_S)
-    scale = 1.0 if len(clips) == len(parts) else footage_s / drawn_s
+    clips, _ = _drawn(dataset, parts, _LEDGER_S)
+    scale = 1.0 if len(clips) == len(parts) else footage_s / sum(map(_count_footage_s, clips.values()))
     losses = [_list_losses(clips, number, each) for number, each in enumerate(questions)]
     rows: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
-    tried = [0.0] * len(questions)
+    tried: list[list[_Loss]] = [[] for _ in questions]
     for loss in filter(None, chain.from_iterable(zip_longest(*losses))):
         if loss.work_s <= work_s:
             work_s -= loss.work_s
-            tried[loss.question] += loss.weight
+            tried[loss.question].append(loss)
             rows[loss.part, loss.question].append(loss.row)
     outlooks, analysed, taken_down = [Outlook() for _ in questions], set(analysed_parts(dataset)), kept_out(dataset)
     for (part, number), own in rows.items():
@@ -93,13 +95,16 @@ def estimate_gains(dataset: Path, questions: Sequence[Question], footage_s: floa
     }
 
 
-def _scale_up(outlook: Outlook, tried: float, losses: Sequence[_Loss]) -> Gain:
-    """The gain in all ``losses``, from the ``outlook`` of some whose weight is ``tried``."""
-    weight, lost_s = sum(each.weight for each in losses), sum(each.lost_s for each in losses)
-    if tried <= _LEAST_TRIED * weight:
+def _scale_up(outlook: Outlook, tried: Sequence[_Loss], losses: Sequence[_Loss]) -> Gain:
+    """The gain in all ``losses``, from the ``outlook`` of the ``tried`` ones."""
+    weight, tried_weight = (sum(each.weight for each in some) for some in (losses, tried))
+    if tried_weight <= _LEAST_TRIED * weight:
         return Gain(0.0, 0.0, sum(each.likely_s for each in losses))
-    sure_s = min(lost_s, outlook.gain_s * weight / tried)
-    return Gain(sure_s, min(lost_s - sure_s, outlook.open_s * weight / tried), 0.0)
+    unseen_s, tried_unseen_s = (sum(each.unseen_s for each in some) for some in (losses, tried))
+    seen, tried_seen, lost_s = weight - unseen_s, tried_weight - tried_unseen_s, sum(each.lost_s for each in losses)
+    sure_s = min(lost_s, outlook.gain_s * (seen / tried_seen if tried_seen > max(0, _LEAST_TRIED * seen) else 1))
+    open_s = max(outlook.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
+    return Gain(sure_s, min(lost_s - sure_s, open_s), 0.0)
 
 
 def _list_losses(clips: Mapping[int, pa.Table], number: int, question: Question) -> list[_Loss]:
@@ -113,8 +118,10 @@ def _list_losses(clips: Mapping[int, pa.Table], number: int, question: Question)
             if lost_s := round(_count_s([*kept, *lost]) - _count_s(kept), 3):
                 # Even where nobody was followed, the census is read.
                 work_s = max(sum(map(_count_work_s, stretches)), _count_s(stretches) / 4)
-                likely_s = _count_s([*kept, *filter(is_in_reach, lost)]) - _count_s(kept)
-                losses.append(_Loss(number, part, at, lost_s, likely_s, work_s))
+                likely = [*filter(is_in_reach, lost)]
+                unseen = [each for each in likely if each["rule"] in _TOO_SHORT]
+                likely_s, unseen_s = (_count_s([*kept, *some]) - _count_s(kept) for some in (likely, unseen))
+                losses.append(_Loss(number, part, at, lost_s, likely_s, unseen_s, work_s))
     lots = np.random.default_rng(0).exponential(size=len(losses)) / [each.weight for each in losses]
     return [losses[at] for at in np.argsort(lots, kind="stable")]
 
@@ -133,6 +140,11 @@ def _judge_reach(question: Question) -> Callable[[Stretch], bool]:
         return value is not None and bool(value <= limit if at_most else value >= limit)
 
     return is_in_reach
+
+
+def _count_footage_s(rows: pa.Table) -> float:
+    """Where damage or a change of size divides a clip, ``duration_s`` has only one part."""
+    return float(sum(max(row["duration_s"] or 0, _count_s(row.get("stretches") or ())) for row in rows.to_pylist()))
 
 
 def _count_work_s(stretch: Stretch) -> float:

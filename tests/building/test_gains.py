@@ -30,3 +30,9 @@ def test_the_work_is_limited_and_goes_to_clips_that_lost_time(tmp_path, monkeypa
     config = reconfigured(CONFIG, None, [f"motion.max_yaw_deg={limit}"])
     found = _gains.estimate_gains(tmp_path / "set", [Question(config, frozenset({"yaw"}))], 240, work_s)
     assert (tried, found["gains"]) == (["turns"] * clips, [gain])
+
+
+def test_shots_that_were_too_short_to_be_analysed_give_no_sure_gain():
+    leftover, short = (_gains._Loss(0, 0, 0, 10, 10, unseen_s, 1) for unseen_s in (0, 10))
+    assert _gains._scale_up(Outlook(seconds_after=8), [leftover], [leftover, leftover, short]) == (16, 10, 0)
+    assert _gains._scale_up(Outlook(), [short], [short]) == (0, 0, 0)
