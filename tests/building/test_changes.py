@@ -124,3 +124,9 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
     assert [*uncounted(config)] == ["the measure picture"]
     tried = [each.words for each in _advice._looser(recipe, config, 1) if each.words.startswith("measures.")]
     assert tried == ["measures.picture.min_light=27"]
+
+
+def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():
+    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
+    assert was.flow.every > 1
+    assert not [each for each in recipe_of(Path("old/dataset"), was).overrides if each.startswith("flow.")]
