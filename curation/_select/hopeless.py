@@ -12,6 +12,7 @@ from faceloom.curation._framing.framed import Framed
 from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._select.framing import crop_of, find_people_around
 from faceloom.curation._vision.character import face_height_px
+from faceloom.curation._vision.spans import runs_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.angles import head_pose_deg
@@ -38,7 +39,7 @@ def foresee_faults(lane: Lane, person: Person, canonical: CanonicalFace, config:
     Even the shortest window holds a run of so many census frames, so each such run is judged in its place.
     """
     cast, sampling = person.census.cast, lane.sampling
-    seen = np.flatnonzero([face is not None for face in cast.main])
+    seen = np.flatnonzero(is_seen := np.array([face is not None for face in cast.main]))
     length = min(config.window.min_frames // max(1, round(sampling.fps / config.census.fps)), len(seen))
     if length < _LEAST_LOOKS:
         return None
@@ -50,7 +51,9 @@ def foresee_faults(lane: Lane, person: Person, canonical: CanonicalFace, config:
         faults[at] = fault
     lost = Fault(*too_short("face_lost", "track_run_s", 0, sampling.fps, config.window.min_frames))
     nearest = (_find_nearest(each, sampling.times_s) for each in (cast.times_s[runs].mean(axis=1), cast.times_s))
-    return [faults[at] if cast.main[look] else lost for at, look in zip(*nearest, strict=True)]
+    # A face that only one census frame lacks is mostly there, and following it would find it.
+    gone = {look for start, stop in runs_of(~is_seen) if stop - start > 1 for look in range(start, stop)}
+    return [lost if look in gone else faults[at] for at, look in zip(*nearest, strict=True)]
 
 
 def _find_nearest(ascending_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:

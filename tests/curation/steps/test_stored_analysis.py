@@ -15,6 +15,7 @@ from faceloom.curation._audio.transcribing import Tools
 from faceloom.curation._audio.whisper import Heard
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._select.hopeless import foresee_faults
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, with_measures
@@ -220,6 +221,17 @@ def test_a_hopeless_shot_keeps_its_reason_is_open_under_a_looser_limit_and_is_th
 
     assert {each.rule for each in from_store_alone(clip, tools, settings(SKIP), tables).stretches} == {"not_analysed"}
     assert told(decide(clip, tools, settings(SKIP), tables)[0].selection) == told(first.selection)
+
+
+@pytest.mark.parametrize("missed", [1, 2])
+def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, tools, earlier, monkeypatch, missed):
+    def foresee(lane, person, *more):
+        person.census.cast.main[3 : 3 + missed] = [None] * missed
+        return foresee_faults(lane, person, *more)
+
+    monkeypatch.setattr("faceloom.curation._pipeline.clip.foresee_faults", foresee)
+    stretches = from_store_alone(clip, tools, settings(SKIP, *ENLARGED), earlier).stretches
+    assert any(each.rule == "face_lost" for each in stretches) == (missed > 1)
 
 
 @pytest.mark.parametrize("stills", [False, True])
