@@ -18,6 +18,7 @@ from faceloom.curation.footage.video import FrameReader, VideoConfig, VideoError
 from faceloom.curation.rules.reasons import in_words
 
 _MOST = VideoConfig().max_repeated_share
+_FAITHFUL_CRF = 13  # coarser compression may remove the grain that hides repeats
 
 
 class RepeatWatch:
@@ -32,9 +33,11 @@ class RepeatWatch:
         small = self._shrinker.reformat(_as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
         finder.add(len(finder) / self._fps, small.to_ndarray())
 
-    def is_far_below(self, share: float) -> bool:
-        """Whether it has seen pictures, and so few repeats that compression will not raise them to this ``share``."""
-        return len(self._finder) > 0 and repeated_share(picture_rate(self._finder.changes()), self._fps) < share / 3
+    def is_far_below(self, share: float, crf: int) -> bool:
+        """Whether it has seen pictures, and so few repeats that x264 at ``crf`` will not raise them to this ``share``."""
+        if crf > _FAITHFUL_CRF or not len(self._finder):
+            return False
+        return repeated_share(picture_rate(self._finder.changes()), self._fps) < share / 3
 
 
 def share_in(path: Path, frames: int, fps: float) -> float:

@@ -305,7 +305,8 @@ class ClipCutter:
 
     def _discard_if_it_stutters(self, take: Take, watch: RepeatWatch) -> None:
         """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
-        if self._max_repeated_share is None or take.kept._cut or watch.is_far_below(self._max_repeated_share):
+        most = self._max_repeated_share
+        if most is None or take.kept._cut or watch.is_far_below(most, self._compression.crf):
             return
         try:
             self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.building._recipe import Recipe
-from faceloom.curation.exports._repeats import share_foreseen
+from faceloom.curation.exports._repeats import RepeatWatch, share_foreseen
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.targets import TARGETS
 from faceloom.shards.dataset import DatasetRecord
@@ -60,3 +60,11 @@ def test_check_looks_for_repeats_in_the_longest_length_that_a_video_has(man, tmp
     (tmp_path / "a.json").write_text('{"caption": "a man"}')
     rows = [row for frames in (17, (17, 97)) for row in check(tmp_path, TARGETS["folder"], frames, repeats=True)]
     assert [len(row.faults) for row in rows] == [0, 1]
+
+
+@pytest.mark.parametrize(("times", "crf", "trusted"), [(1, 13, True), (3, 13, False), (1, 18, False)])
+def test_only_a_smooth_and_finely_compressed_clip_is_not_read_again(man, times, crf, trusted):
+    watch = RepeatWatch(man.shape[2:0:-1], 16)
+    for frame in man[np.arange(49) // times * 2]:
+        watch.add(frame)
+    assert watch.is_far_below(0.3, crf) == trusted
