@@ -77,8 +77,9 @@ def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
     remote_in, tasks = load.fetched_bytes > 0, min(cores, _MOST_AT_ONCE)
     readers = tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _READERS
     length_s = LENGTH_S_PER_FILE / min(readers, cores) + remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
-    # Workers wait for their transfers. At worst, the export fetches all sources again.
-    moved = load.fetched_bytes * (2 if load.export_bytes else 1) + load.remote_out * load.export_bytes
+    # Workers wait for their transfers. The export fetches all sources again, or its clips are stored and read once more.
+    exported = load.remote_out * load.export_bytes
+    moved = load.fetched_bytes + exported + (max(load.fetched_bytes, 2 * exported) if load.export_bytes else 0)
     closing_s = load.samples * (CLOSING_S_PER_SAMPLE + TASKS_S_PER_SAMPLE / min(cores, _CLOSING_TASKS))
     added_s = {
         "listing": load.files * (PLAN_S_PER_FILE + remote_in * REMOTE_LISTING_S_PER_FILE),
