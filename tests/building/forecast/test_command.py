@@ -66,7 +66,8 @@ def test_the_users_settings_count(plan):
     assert row(told, "bottleneck").startswith("GPUs")
 
 
-def test_an_export_counts_and_what_does_not_is_named(plan):
+def test_an_export_counts_and_what_does_not_is_named(plan, monkeypatch):
+    monkeypatch.setattr("cv2.__version__", "5.0.0")  # for text.look; a plan runs no network
     told = plan("--machine", NODE, "--for", "ltx2", "--set", "text.look=true", "--max-per-source", "1min")
     assert re.search(r"workers: .* \d+ measure on GPUs", told)
     assert "export" in row(told, "of that")
