@@ -22,6 +22,7 @@ from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import _LONGEST_H
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut
 from faceloom.shards.dataset import DatasetRecord, _Revision
 from faceloom.storage.transfers import current
@@ -174,7 +175,7 @@ def _cut_rows(rows: pa.RecordBatch, counts: NDArray[np.int64], step_s: float) ->
     changed = {
         "t0_s": pa.array(starts, pa.float64()),
         "t1_s": pa.array(ends, pa.float64()),
-        "person_id": pc.if_else(stays, pieces["person_id"], None),
+        "person_id": null_unless(stays, pieces["person_id"]),
         "may_show": pc.if_else(stays, pieces["may_show"], pieces["person_id"]),
     }
     return _with_ids({name: pieces[name] for name in SCHEMA.names} | changed)

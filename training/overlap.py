@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.host._plural import counted
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import COLUMNS, read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.signatures import gathered
@@ -72,7 +73,7 @@ def _tracks(root: Path, clips: pa.Table) -> pa.Table:
     """``source``, ``person`` and ``name`` of the :func:`kept_clips`. The face overrules a name that a track only may show."""
     seen = with_people(clips.select(["clip_id"]), read_people(root, ["track", *COLUMNS]))
     overruled = pc.and_(seen["person"].is_valid(), pc.equal(clips["person"], clips["may_show"]).fill_null(False))
-    name = pc.coalesce(pc.if_else(overruled, None, clips["person"]), seen["person_name"])
+    name = pc.coalesce(null_where(overruled, clips["person"]), seen["person_name"])
     return pa.table({"source": clips["source"], "person": seen["person"], "name": name})
 
 

@@ -29,6 +29,7 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, kept_out, refuse_put_back
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sources import Moves
@@ -128,7 +129,7 @@ def redecided(ledger: pa.Table, result: WhatIf) -> pa.Table:
         for each in result.affected:
             if name in each.change.effect.stale:
                 gone |= each.rows
-        columns[name] = pc.if_else(pa.array(~gone), ledger[name], None)
+        columns[name] = null_unless(pa.array(~gone), ledger[name])
     for name, column in columns.items():
         field = ledger.schema.field(name)
         ledger = ledger.set_column(ledger.schema.get_field_index(name), field, column.cast(field.type))

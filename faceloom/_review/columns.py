@@ -12,6 +12,7 @@ from faceloom._review.clips import Clips
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._selecting.sample_view import visible_columns
 
 _REMEMBERED = 8
@@ -64,7 +65,7 @@ class Columns:
         if name not in self._read:
             rows = SampleTable(self._dataset).read(["clip_id", name], "stored")
             values = rows[name].cast(pa.string() if self.kinds[name] == "text" else pa.float64(), safe=False)
-            values = pc.if_else(pc.is_null(values, nan_is_null=True), None, values)
+            values = null_where(pc.is_null(values, nan_is_null=True), values)
             if len(self._read) == _REMEMBERED:
                 del self._read[next(iter(self._read))]
             self._read[name] = self._clips.aligned(rows["clip_id"], values)

@@ -13,6 +13,7 @@ from faceloom.curation.exports._recaptioning import has_caption
 from faceloom.curation.exports.outcomes import SCHEMA, fragment_path, read_fragment
 from faceloom.curation.exports.plan import ExportRecord
 from faceloom.shards._format.left_out import REASONS
+from faceloom.shards._format.nulls import null_where
 
 
 @dataclass(frozen=True)
@@ -42,7 +43,7 @@ class Exported:
         # Any other sample without a row is not cut yet.
         chooses = record.selection is not None or record.where is not None
         unchosen = chooses & flags(at.is_null()) & np.isin(clips.samples["part"], parts)
-        unfit = pc.if_else(unchosen, "was not chosen for the export", pc.if_else(listed | by_dataset, None, message))
+        unfit = pc.if_else(unchosen, "was not chosen for the export", null_where(listed | by_dataset, message))
         return cls(record, listed, prompts, unfit, rows, at)
 
     def has_caption(self, row: int, caption: str) -> bool:

@@ -36,6 +36,7 @@ from faceloom.shards._format.decisions import (
     read_decisions,
     write_decisions,
 )
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.stills import STILLS_NAME
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.verdicts import Judge
@@ -132,7 +133,7 @@ class State:
         if exported is not None:
             # An export takes a copy if it cannot have the better one.
             stands_in = exported.listed & np.asarray(self._instead.is_valid())
-            self.left_out = pc.coalesce(pc.if_else(stands_in, None, self._others), exported.unfit)
+            self.left_out = pc.coalesce(null_where(stands_in, self._others), exported.unfit)
         self._stamps = stamps
         self._apply()
 

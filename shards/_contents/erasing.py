@@ -17,6 +17,7 @@ from faceloom.shards._format.catalogue_files import erase_blocks
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, write_decisions
 from faceloom.shards._format.measures import remove_rows
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import lane_names, read_people, write_people
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.relations import read_relations_table
@@ -75,7 +76,7 @@ def erase_relations(loss: Loss, name: str) -> None:
     if base_of(table) == loss.before:
         table = table.replace_schema_metadata({"base": loss.after})
     table = table.filter(pc.invert(pc.is_in(table["clip_id"], loss.with_tracks)))
-    best = pc.if_else(pc.is_in(table["copy_of"], loss.with_tracks), None, table["copy_of"])
+    best = null_where(pc.is_in(table["copy_of"], loss.with_tracks), table["copy_of"])
     write_table(loss.prepared / name, with_columns(table, copy_of=best))
 
 
@@ -150,7 +151,7 @@ def erase_sources(loss: Loss, name: str) -> None:
     joined = pa.array([" ".join(sorted(each - {""})) for each in checksums.values()], pa.string())
     lost = pc.coalesce(joined.take(at), seen["taken_down"])
     is_gone = pc.is_in(seen["source"], pa.array(list(checksums.keys() - staying), pa.uint64()))
-    paths = {column: pc.if_else(is_gone, None, seen[column]) for column in PATHS}
+    paths = {column: null_where(is_gone, seen[column]) for column in PATHS}
     write_table(loss.prepared / name, with_columns(seen, taken_down=lost, **paths))
 
 

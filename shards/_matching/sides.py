@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
+from faceloom.shards._format.nulls import null_unless, null_where
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.signatures import gathered
 from faceloom.shards._format.tracks import track_of
@@ -60,7 +61,7 @@ def _within_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
     found = pa.chunked_array([pa.nulls(len(tracks), pa.string())])
     for name in columns:
         if name in tracks.column_names:
-            found = pc.coalesce(found, pc.if_else(pc.equal(tracks[name], ""), None, tracks[name]))
+            found = pc.coalesce(found, null_where(pc.equal(tracks[name], ""), tracks[name]))
     return pc.binary_join_element_wise(tracks["dataset"], found, "/")
 
 
@@ -68,7 +69,7 @@ def _tied(root: Path, tracks: pa.Table, people: pa.Table, source: pa.ChunkedArra
     """A number for each track, from 0, equal for those that are tied."""
 
     def without_person(values: pa.ChunkedArray) -> pa.ChunkedArray:
-        return pc.if_else(people["person"].is_null(), values, None)
+        return null_unless(people["person"].is_null(), values)
 
     count, ids = len(tracks), track_of(tracks)
     names = _within_dataset(tracks, "person_id"), people["person_name"]

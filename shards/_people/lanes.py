@@ -26,6 +26,7 @@ from faceloom.shards._format.analysis import (
 )
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import map_parts
@@ -116,7 +117,7 @@ def read_lanes(
     rows = lanes.select(LANES.names)
     if replaced:
         # The file may have been replaced because it showed somebody else than the list says.
-        rows = with_columns(rows, person_id=pc.if_else(replaced.among(rows), None, rows["person_id"]))
+        rows = with_columns(rows, person_id=null_where(replaced.among(rows), rows["person_id"]))
         rows = rows.append_column(REPLACED_IN, [replaced.find_revisions(rows)])
     return Lanes(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
 

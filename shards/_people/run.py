@@ -16,6 +16,7 @@ from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import (
     PEOPLE_NAME,
     SCHEMA,
@@ -147,7 +148,7 @@ def _table(
 ) -> pa.Table:
     """``before`` is the dataset's table until now, without the decisions. ``earlier`` has the ids to inherit."""
     # A lane that was split off is not the person of its id, and so must not draw that id to its side.
-    voting = pc.if_else(earlier[SPLIT_OFF], None, earlier["lane_id"])
+    voting = null_where(earlier[SPLIT_OFF], earlier["lane_id"])
     given, heirs = give_ids(rows["lane_id"], person, with_columns(earlier, lane_id=voting))
     ids = pa.array(given, pa.string())
     was = pc.index_in(rows["lane_id"], before["lane_id"].combine_chunks())

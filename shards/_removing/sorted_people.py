@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from faceloom.fingerprint import fingerprint
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, Place
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import has_choice, with_choice
 from faceloom.shards._format.places import Rows, anchors
 from faceloom.shards._people.names import tidy_name
@@ -83,7 +84,7 @@ class People:
         # A name of the list that came to somebody who had none is that of a person whom they were taken for.
         unnamed = np.array([name is None for name in names], bool)[person]
         if len(stray := people["person_name"].filter(unnamed).drop_null().unique()):
-            listed = pc.if_else(pc.is_in(found["person_name"], stray), None, found["person_name"])
+            listed = null_where(pc.is_in(found["person_name"], stray), found["person_name"])
             people = reviewed(with_columns(found, person_name=listed), decisions)
         shown = people["person_name"].to_pylist()
         for each, first in np.column_stack(np.unique(person, return_index=True)).tolist():

@@ -37,6 +37,7 @@ from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.ledger_reading import LEDGER, read_files, read_parts
 from faceloom.shards._format.measures import catalogue_measures
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.receipts import (
     RECEIPTS_FOLDER,
     KeptOut,
@@ -672,9 +673,7 @@ def _equal(column: pa.ChunkedArray, name: str) -> npt.NDArray[np.bool_]:
 
 def _qualified(ledger: pa.Table, column: str) -> pa.ChunkedArray:
     """The names of a column, each with its dataset before it; null where there is none."""
-    return pc.binary_join_element_wise(
-        ledger["dataset"], pc.if_else(pc.equal(ledger[column], ""), None, ledger[column]), "/"
-    )
+    return pc.binary_join_element_wise(ledger["dataset"], null_where(pc.equal(ledger[column], ""), ledger[column]), "/")
 
 
 def _sharing(ids: pa.Array, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:

@@ -14,6 +14,7 @@ from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format import places, receipts
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_part
+from faceloom.shards._format.nulls import null_unless, null_where
 from faceloom.shards._format.people import COLUMNS as PEOPLE_COLUMNS
 from faceloom.shards._format.people import read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people, reviewed_tracks
@@ -247,7 +248,7 @@ def _seconds(rows: pa.Table, numbers: Mapping[str, _Floats], stretches: pa.Table
 
 
 def _filled(texts: pa.ChunkedArray) -> pa.ChunkedArray:
-    return pc.if_else(pc.equal(texts, ""), None, texts)
+    return null_where(pc.equal(texts, ""), texts)
 
 
 def _within_dataset(rows: pa.Table, names: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -271,7 +272,7 @@ def _people(root: Path, samples: Samples) -> tuple[pa.ChunkedArray, Category, li
     # Where a group or source has only one name, its unnamed samples may show that person, too.
     names = pa.table({"unit": unit, "name": name}).drop_null().group_by("unit").aggregate([("name", "min_max")])
     first, last = (pc.struct_field(names["name_min_max"], end) for end in ("min", "max"))
-    only = pc.if_else(pc.equal(first, last), first, None)
+    only = null_unless(pc.equal(first, last), first)
     name = pc.coalesce(name, only.take(pc.index_in(unit, names["unit"].combine_chunks())))
     seen = with_people(pa.table({"track": samples.track}), read_people(root, ["track", *PEOPLE_COLUMNS]))
     named = pc.and_not(samples.named, pc.is_in(samples.track, reviewed_tracks(root)))

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import Decision, Place
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.places import Places, committed_parts, fragments, read_samples
 from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.stored_checksums import read_stored_checksums
@@ -29,10 +30,10 @@ def _read_sources(root: Path, catalogue: Catalogue) -> pa.Table:
     ledgers = [ledger for _, ledger in fragments(root, _OF_LEDGER.names, parts)]
     rows = pa.concat_tables([_OF_LEDGER.empty_table(), *ledgers], promote_options="default")
     files = read_stored_checksums(root, parts, catalogue)
-    clips = pc.if_else(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"], None)
+    clips = null_unless(pc.equal(rows["duplicate_of"].fill_null(""), ""), rows["clip_id"])
     # The analysis comes first, because older datasets have only that, and it leaves out an audio file that is not used.
     stored = files["source"].take(pc.index_in(pc.coalesce(rows["of_clip"], clips), files["clip_id"]))
-    checksums = pc.if_else(pc.is_valid(clips), pc.coalesce(stored, rows["file_checksum"]), None)
+    checksums = null_unless(pc.is_valid(clips), pc.coalesce(stored, rows["file_checksum"]))
     rows = rows.select(["clip_id", "dataset", "source_key"]).append_column("file", checksums)
     rows = rows.append_column("replaced", [read_replaced(root).among(rows)])
     return rows.append_column("part", [np.repeat(np.array(parts, np.int32), list(map(len, ledgers)))]).combine_chunks()

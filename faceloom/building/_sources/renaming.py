@@ -23,6 +23,7 @@ from faceloom.building._sources.tables import (
 from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, file_key
 from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted
 
@@ -57,7 +58,7 @@ def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np
                 theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
                 ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
             elif columns == ["stamp"]:  # among a million files called 00001.mp4, some share size and date
-                theirs = with_columns(theirs, stamp=pc.if_else(theirs["checksum"].is_null(), theirs["stamp"], None))
+                theirs = with_columns(theirs, stamp=null_unless(theirs["checksum"].is_null(), theirs["stamp"]))
             at, other = _pair(ours.select(columns), theirs.select(columns), unique=evidence == "stamp")
             found[new[at]] = old[other]
     return found
@@ -138,7 +139,7 @@ def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:
 
     def rename(rows: pa.RecordBatch) -> pa.RecordBatch:
         own, original = find(hash_sources(rows)), find(np.asarray(hash_originals(rows).fill_null(0)))
-        copied = pc.if_else(pc.equal(own["dataset"], original["dataset"]), original["source_key"], None)
+        copied = null_unless(pc.equal(own["dataset"], original["dataset"]), original["source_key"])
         table = with_columns(pa.table(rows), dataset=own["dataset"], source_key=own["source_key"], duplicate_of=copied)
         table = table.filter(own["source"].is_valid())
         return _with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})

@@ -31,6 +31,7 @@ from faceloom.curation.manifest.ingest import _printable
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources
 from faceloom.shards._format.storage import write_table
@@ -74,7 +75,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
 
-    asked = with_columns(listed, revision=numbers, stamp=pc.if_else(counts, listed["stamp"], None))
+    asked = with_columns(listed, revision=numbers, stamp=null_unless(counts, listed["stamp"]))
     changed, unread = find_changed(dataset, asked, was, last, contents)
     _refuse_namesakes(request, listed["path"], pc.coalesce(last["path"], was["path"]), changed, counts)
     barred = _find_barred(taken_down, manifest, with_columns(was, source=listed["source"]), changed)
@@ -162,7 +163,7 @@ def _describe(listed: pa.Table, judged: pa.Table, last: pa.Table, is_settled: Fl
     for name in PATHS:
         has_moved |= flags(pc.not_equal(listed[name], judged[name]))
     columns = {name: pc.if_else(is_settled, listed[name], last[name]) for name in ("revision", "size", "stamp")}
-    columns |= {name: pc.if_else(has_moved, listed[name], None) for name in PATHS}
+    columns |= {name: null_unless(has_moved, listed[name]) for name in PATHS}
     return with_columns(last, source=listed["source"], **columns)
 
 

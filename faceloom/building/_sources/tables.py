@@ -12,6 +12,7 @@ from faceloom.curation._revisions import Numbers, read_rows
 from faceloom.curation.manifest._stamps import STAMP, read_stamps
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts
 from faceloom.shards._format.stored_checksums import read_stored_checksums
@@ -35,7 +36,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
     rows = with_columns(clips.take(first), source=sources[first], row=first)
     for name in PATHS if len(rows) < len(clips) else ():
         differs = flags(pc.not_equal(clips[name], look_up(rows.select(["source", name]), pa.array(sources))[name]))
-        rows = with_columns(rows, **{name: pc.if_else(np.isin(sources[first], sources[differs]), None, rows[name])})
+        rows = with_columns(rows, **{name: null_where(np.isin(sources[first], sources[differs]), rows[name])})
     videos, audio = stamp_paths(rows["path"]), stamp_paths(rows["audio_path"])
     names, keys = (pc.replace_substring_regex(rows[name], "(?s)^.*/", "") for name in ("path", "source_key"))
     whole = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())) | flags(pc.equal(names, keys))
