@@ -23,7 +23,6 @@ from faceloom.curation._features.pair_flow import pair_flows
 from faceloom.curation._networks.raft import _convolve_in_bfloat16, _streamline
 from faceloom.curation._networks.raft import load_raft as load_raft
 from faceloom.curation._networks.raft import torchvision_name as torchvision_name  # its former place
-from faceloom.curation._vision.shrinking import average_areas
 from faceloom.host.device import Device, computes_bfloat16, repeatable_inference, torch_device
 
 if TYPE_CHECKING:
@@ -143,7 +142,7 @@ class FlowEstimator:
         height, width = frames.shape[1:3]
         size = max(1, round(width * self.config.scale)), max(1, round(height * self.config.scale))
         if size != (width, height):
-            frames = np.stack([average_areas(frame, size) for frame in frames])
+            frames = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_AREA) for frame in frames])
         for flow in self._of_raft(frames) if self.config.every == 1 else self._refined(frames):
             yield _to_full_size(flow, height, width)
 
