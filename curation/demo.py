@@ -69,7 +69,9 @@ def demo_clips(folder: AnyPath) -> list[Clip]:
         make_folder(folder)
         for clip in DEMO:
             whole = files[clip.footage].read_bytes()
-            write_atomic(folder / clip.name, whole[: round(len(whole) * clip.share)])
+            path, video = folder / clip.name, whole[: round(len(whole) * clip.share)]
+            if not path.is_file() or path.read_bytes() != video:  # a build reads a file again if its date changes
+                write_atomic(path, video)
     except OSError as error:
         raise UserError(
             f"cannot write the demo's videos to {folder}: {error.strerror}; choose another --root"
