@@ -21,7 +21,8 @@ def parameters(thing):
             return None
     if not inspect.isfunction(thing) and not inspect.ismethod(thing):
         return None
-    return [each for each in inspect.signature(thing).parameters.values() if each.name not in ("self", "cls")]
+    implicit = "self", "cls", "_ray_trace_ctx"  # some versions of Ray add the last to the methods of an actor
+    return [each for each in inspect.signature(thing).parameters.values() if each.name not in implicit]
 
 
 def line(name, thing):
