@@ -154,7 +154,7 @@ def test_a_stop_pushes_out_no_validated_checkpoint(job, tmp_path, monkeypatch):
 def test_diffusers_loads_the_adapter_with_its_alpha(alone, base):
     stock = CogVideoXTransformer3DModel.from_pretrained(base / "transformer")
     pipeline = CogVideoXPipeline(None, None, None, stock, None)
-    pipeline.load_lora_weights(str(alone / "adapter"), weight_name="pytorch_lora_weights.safetensors")
+    pipeline.load_lora_weights(str(alone / "adapter"))
     pipeline.fuse_lora()
     pipeline.unload_lora_weights()
     torch.testing.assert_close(
