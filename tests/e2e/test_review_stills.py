@@ -32,6 +32,7 @@ def test_stills_are_seen_dropped_and_captioned_and_the_export_follows(once, brow
         tab.press("u")
         tab.go_to(photo)
         tab.wait_for("[...document.querySelectorAll('.picture img')].filter(image => image.naturalWidth).length >= 4")
+        tab.wait_for("document.querySelector('#large img')?.naturalWidth > 0")
         shown = io.BytesIO(server.request("GET", tab.page.get_attribute("#large img", "src")).content)
         (exported,) = out.glob(f"export/images/{photo}.??g")
         assert cv2.PSNR(*(np.asarray(Image.open(each)) for each in (shown, exported))) > 35
