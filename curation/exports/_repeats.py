@@ -22,22 +22,23 @@ _FAITHFUL_CRF = 13  # coarser compression may remove the grain that hides repeat
 
 
 class RepeatWatch:
-    """Looks at the pictures of a video with this ``size`` (width, height) and ``fps`` before they are encoded."""
+    """Looks at the pictures of a video with this ``size`` (width, height) and ``fps`` before x264 encodes them at ``crf``."""
 
-    def __init__(self, size: tuple[int, int], fps: int) -> None:
+    def __init__(self, size: tuple[int, int], fps: int, crf: int) -> None:
+        self._can_foresee = crf <= _FAITHFUL_CRF
         self._finder, self._fps, self._shrinker = ChangeFinder(size), fps, VideoReformatter()
 
     def add(self, picture: Picture) -> None:
-        """Look at the next one."""
+        """Look at the next one, unless it says too little about the file."""
+        if not self._can_foresee:
+            return
         finder = self._finder
         small = self._shrinker.reformat(_as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
         finder.add(len(finder) / self._fps, small.to_ndarray())
 
-    def is_far_below(self, share: float, crf: int) -> bool:
-        """Whether it has seen pictures, and so few repeats that x264 at ``crf`` will not raise them to this ``share``."""
-        if crf > _FAITHFUL_CRF or not len(self._finder):
-            return False
-        return repeated_share(picture_rate(self._finder.changes()), self._fps) < share / 3
+    def is_far_below(self, share: float) -> bool:
+        """Whether it has seen pictures, and so few repeats that compression will not raise them to this ``share``."""
+        return len(self._finder) > 0 and repeated_share(picture_rate(self._finder.changes()), self._fps) < share / 3
 
 
 def share_in(path: Path, frames: int, fps: float) -> float:

@@ -293,7 +293,7 @@ class ClipCutter:
 
     def _make_videos(self, take: Take, track: NDArray[np.float32] | None) -> Written | None:
         """Raises :class:`UnfitError`, and leaves no file, if the clip stutters."""
-        watch = RepeatWatch(take.crop.size, self._target.fps)
+        watch = RepeatWatch(take.crop.size, self._target.fps, self._compression.crf)
         written = self._copy_or_write_videos(take, track, watch)
         self._discard_if_it_stutters(take, watch)
         return written
@@ -306,7 +306,7 @@ class ClipCutter:
     def _discard_if_it_stutters(self, take: Take, watch: RepeatWatch) -> None:
         """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
         most = self._max_repeated_share
-        if most is None or take.kept._cut or watch.is_far_below(most, self._compression.crf):
+        if most is None or take.kept._cut or watch.is_far_below(most):
             return
         try:
             self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))

@@ -64,7 +64,7 @@ def test_check_looks_for_repeats_in_the_longest_length_that_a_video_has(man, tmp
 
 @pytest.mark.parametrize(("times", "crf", "trusted"), [(1, 13, True), (3, 13, False), (1, 18, False)])
 def test_only_a_smooth_and_finely_compressed_clip_is_not_read_again(man, times, crf, trusted):
-    watch = RepeatWatch(man.shape[2:0:-1], 16)
+    watch = RepeatWatch(man.shape[2:0:-1], 16, crf)
     for frame in man[np.arange(49) // times * 2]:
         watch.add(frame)
-    assert watch.is_far_below(0.3, crf) == trusted
+    assert watch.is_far_below(0.3) == trusted
