@@ -151,7 +151,9 @@ def test_a_stop_pushes_out_no_validated_checkpoint(job, tmp_path, monkeypatch):
     assert {"step-00000005", "step-00000010"} <= runs.names(tmp_path / "checkpoints")
 
 
-def test_diffusers_loads_the_adapter_with_its_alpha(alone, base):
+def test_diffusers_loads_the_adapter_with_its_alpha(alone, base, monkeypatch):
+    # The tests run offline, where diffusers 0.35 asks for the file's name even in a folder.
+    monkeypatch.setattr("diffusers.loaders.lora_base.HF_HUB_OFFLINE", False)
     stock = CogVideoXTransformer3DModel.from_pretrained(base / "transformer")
     pipeline = CogVideoXPipeline(None, None, None, stock, None)
     pipeline.load_lora_weights(str(alone / "adapter"))

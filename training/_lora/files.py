@@ -27,7 +27,8 @@ def write_adapter(folder: Path, config: LoraConfig, weights: Mapping[str, Tensor
     CogVideoXLoraLoaderMixin.save_lora_weights(
         folder,
         transformer_lora_layers=_renamed(weights, _IN_MODEL, _IN_TRANSFORMER),
-        transformer_lora_adapter_metadata=list_settings(config),
+        # diffusers 0.35 requires this key, although PEFT has a default for it.
+        transformer_lora_adapter_metadata=list_settings(config) | {"rank_pattern": {}},
     )
 
 
