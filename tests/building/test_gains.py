@@ -1,5 +1,7 @@
 """Suggestions select again in few clips, and scale up by what the ledger says was lost."""
 
+from dataclasses import replace
+
 import pytest
 
 from faceloom.building import _gains
@@ -30,6 +32,16 @@ def test_the_work_is_limited_and_goes_to_clips_that_lost_time(tmp_path, monkeypa
     config = reconfigured(CONFIG, None, [f"motion.max_yaw_deg={limit}"])
     found = _gains.estimate_gains(tmp_path / "set", [Question(config, frozenset({"yaw"}))], 240, work_s)
     assert (tried, found["gains"]) == (["turns"] * clips, [gain])
+
+
+def test_a_part_of_the_ledger_stands_for_all_the_footage_of_its_clips(tmp_path, monkeypatch):
+    """Six clips of 20 s would each win 4 s back. They change their size, so their durations say only 12 s."""
+    rows = [show(Clip("set", f"clip{n}", "/nowhere.mp4"), (0, 0, 20, "yaw"))[0] for n in range(6)]
+    write_whole_dataset(tmp_path / "set", [[replace(row, statistics={"duration_s": 12.0})] for row in rows])
+    monkeypatch.setattr(_gains, "_LEDGER_S", 20)
+    monkeypatch.setattr(_gains, "reselect", lambda *_: [(Outlook(seconds_after=4), [])])
+    question = Question(reconfigured(CONFIG, None, ["motion.max_yaw_deg=70"]), frozenset({"yaw"}))
+    assert _gains.estimate_gains(tmp_path / "set", [question], 120, 900)["gains"] == [[24, 0, 0]]
 
 
 def test_shots_that_were_too_short_to_be_analysed_give_no_sure_gain():

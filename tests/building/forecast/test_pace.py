@@ -79,6 +79,13 @@ def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     assert local.added_s["requests"] == local.added_s["transfers"] == local.busy_s["the network"] == 0
 
 
+@pytest.mark.parametrize(("fetched_gb", "remote_out", "moved_gb"), [(0, False, 0), (0, True, 3), (10, True, 21)])
+def test_an_export_moves_its_clips_three_times_or_its_sources_twice(fetched_gb, remote_out, moved_gb):
+    load = overhead.Load(1, 1, 1, 1, 1, 0, export_bytes=1e9, fetched_bytes=fetched_gb * 1e9, remote_out=remote_out)
+    seconds = overhead.estimate_overhead(load, 1, 1).added_s["transfers"]
+    assert seconds * overhead.STREAM_BYTES_PER_S == pytest.approx(moved_gb * 1e9)
+
+
 def test_siglip_counts_for_each_shot_or_sample():
     for per, seconds in {"shot": 0.7 + 2, "sample": 0.7 + 8}.items():
         assert work_of(f"face.per={per}").flow_s == pytest.approx(767_000 * seconds)
