@@ -4,6 +4,7 @@ Everything here is computed from the *decoded* video of the sample, so that all 
 and so that flow and tokens can be computed later from the stored sample, with the same result.
 """
 
+import gc
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -52,10 +53,11 @@ class FlowTools:
     def for_worker(cls, config: CurationConfig, planned: str | None) -> "FlowTools":
         """Like :meth:`load`, but first set the threads of this process and fetch the weights that its node lacks."""
         cv2.setNumThreads(1)
-        if has_networks(config):
-            _set_threads(config)
         bring_to_node(flow_weights(config))
-        return cls.load(config, planned)
+        with _pause_collector():
+            if has_networks(config):
+                _set_threads(config)
+            return cls.load(config, planned)
 
 
 class CannotLoad(UserError):
@@ -96,6 +98,18 @@ class LateFlowTools:
             if machine_is_at_fault(error):
                 raise
             raise CannotLoad(message_of(error)) from error
+
+
+@contextmanager
+def _pause_collector() -> Iterator[None]:
+    """Garbage collection would take a fifth of the time to import torch and transformers."""
+    was_on = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_on:
+            gc.enable()
 
 
 def _estimator(config: CurationConfig) -> FlowEstimator | None:

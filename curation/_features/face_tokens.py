@@ -226,6 +226,8 @@ class SiglipTokens:
     def __init__(self, model: str, device: Device = "auto") -> None:
         self.device = torch_device(device, "face.device")
         self._model = load_siglip(model).to(self.device)
+        if self.device.type == "cpu":
+            _streamline(self._model)
         self._fingerprint: str | None = None
         config = self._model.config
         self.size: int = config.image_size
@@ -283,6 +285,14 @@ def load_siglip(model: str) -> Any:
             + _remedy(model)
         )
     return tower.eval()
+
+
+def _streamline(tower: Any) -> None:
+    """Make a ``SiglipVisionModel`` compute the same tokens in less time."""
+    model = getattr(tower, "vision_model", tower)  # transformers 4 has one more level
+    model.use_head = False
+    # The embeddings come transposed. So would each residual, which every layer norm would then copy.
+    model.embeddings.register_forward_hook(lambda _module, _given, result: result.contiguous())
 
 
 def _siglip_fingerprint(size: int, weights: str) -> str:

@@ -269,8 +269,10 @@ def clip_flow(frames: np.ndarray, valid_x0x1: tuple[int, int], n_valid: int, est
     pooled = np.zeros((count, height // CELL, width // CELL), np.float32)
     pairs = np.zeros((count, 4), np.float32)
     full = np.zeros((height, width), np.float32)
+    quick = isinstance(estimator, FlowEstimator) and estimator._quick  # other datasets keep their last bits
     for i, flow in enumerate(estimator.pairs(frames[:n_valid, :, x0:x1])):
-        content[i], stats = foreground(np.hypot(flow[..., 0], flow[..., 1]))
+        dx, dy = flow[..., 0], flow[..., 1]
+        content[i], stats = foreground(np.sqrt(dx * dx + dy * dy) if quick else np.hypot(dx, dy))
         full[:, x0:x1] = content[i]
         pooled[i] = pool(full)
         pairs[i] = stats.tau, stats.mean, stats.p995, stats.maximum

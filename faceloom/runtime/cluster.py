@@ -23,9 +23,13 @@ from faceloom.runtime._slow_start import patient
 _SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 _LONGEST_SOCKET = 107
 _STARTS = 4
-_ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+_ALLOCATOR = {
+    "MALLOC_MMAP_THRESHOLD_": str(32 << 20),
+    "MALLOC_TRIM_THRESHOLD_": str(64 << 20),
+    "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1",
+}
 """glibc would give the memory of each frame back to the system, and fetch it again page by page. These are the limits that
-it reaches by itself once a block of 32 MiB was freed."""
+it reaches by itself once a block of 32 MiB was freed. The tunable asks for transparent huge pages; none need be reserved."""
 
 
 def connect(address: str | None) -> dict[str, float]:

@@ -236,6 +236,14 @@ def test_the_clip_scale_is_the_quantile_of_the_full_resolution_foreground():
     assert result.p995 == pytest.approx(np.percentile(np.stack(F), 99.5))
 
 
+def test_a_quick_estimator_gives_a_clip_the_length_of_its_flow(monkeypatch):
+    subject, field = estimator(quick=True), np.zeros((8, 16, 2), np.float32)
+    field[:, 8:] = 3, -4
+    monkeypatch.setattr(subject, "pairs", lambda _: [field] * 4)
+    result = flow.clip_flow(np.zeros((5, 8, 16, 3), np.uint8), (0, 16), 5, subject)
+    assert result.flow.tolist() == [[[0, 5]]] * 2
+
+
 def test_bars_change_nothing_inside_the_content():
     content = moving([(i, 0) for i in range(5)], 128, 160)
     barred = np.zeros((5, 128, 320, 3), np.uint8)
