@@ -12,14 +12,14 @@ from tests.e2e.command import FRESH, environment_with
 
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
-import sys
+import gc, sys
 from faceloom.building._recipe import Recipe
 from faceloom.curation.exports.cutting import CutWorker
 from faceloom.curation.workers import FaceWork, FlowWork
 
 config = Recipe("musubi").settings()
 FlowWork(config), FaceWork(type(config)())
-assert "torch" not in sys.modules
+assert "torch" not in sys.modules and gc.isenabled()
 FaceWork(config)  # a build's checks need it
 """
 

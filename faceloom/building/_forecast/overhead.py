@@ -26,7 +26,7 @@ _CLOSING_TASKS = 8
 
 # Counted requests.
 LENGTH_REQUESTS_PER_FILE = 4
-WRITER_REQUESTS_PER_BLOCK = 18
+WRITER_REQUESTS_PER_BLOCK = 20
 CLOSING_REQUESTS_PER_BLOCK = 13
 """Each task makes several at once. They are counted as if there were only one task."""
 
