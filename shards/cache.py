@@ -12,7 +12,6 @@ lock and no list of its ranges, because readers check every member against its c
 
 import contextlib
 import errno
-import fcntl
 import hashlib
 import logging
 import os
@@ -24,6 +23,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.host import _files, _locks
+from faceloom.host._system import refuse_windows
 from faceloom.host.user_folders import temporary_folder
 from faceloom.shards._format.storage import make_folder
 from faceloom.shards.index import DamageError
@@ -67,6 +68,7 @@ class ShardCache:
     """The bytes that this process may still add without counting."""
 
     def __init__(self, folder: Path | str, max_bytes: int) -> None:
+        refuse_windows("the cache for remote datasets")
         self.folder = Path(folder).absolute()
         self.max_bytes = max_bytes
         self._warned = False
@@ -124,7 +126,7 @@ class ShardCache:
             descriptor = os.open(self.folder / sha256, os.O_RDONLY)
         except FileNotFoundError:
             return None
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
+        _locks.lock(descriptor, shared=True)
         if not os.fstat(descriptor).st_nlink:  # evicted between the opening and the lock
             os.close(descriptor)
             return None
@@ -137,7 +139,7 @@ class ShardCache:
         descriptor = os.open(part, os.O_RDWR | os.O_CREAT, 0o644)
         try:
             # Not by waiting for the lock: it is on the same file when that has its final name and is being read.
-            while not _locked(descriptor):
+            while not _locks.try_lock(descriptor):
                 if not _is_file(descriptor, part):
                     return None
                 time.sleep(_LOOK_S)
@@ -152,7 +154,7 @@ class ShardCache:
                 part.unlink(missing_ok=True)
                 raise
             part.replace(self.folder / sha256)
-            fcntl.flock(descriptor, fcntl.LOCK_SH)  # so that nobody evicts it before this call has it open
+            _locks.lock(descriptor, shared=True)  # so that nobody evicts it before this call has it open
             return self._open_copy(sha256)
         finally:
             os.close(descriptor)
@@ -211,8 +213,7 @@ class ShardCache:
                 patient = _PART in in_use or (in_use and time.monotonic() < patient_until)
                 if excess <= 0 or not patient:
                     try:
-                        os.ftruncate(descriptor, nbytes)
-                        os.posix_fallocate(descriptor, 0, max(nbytes, 1))
+                        _files.allocate(descriptor, nbytes)
                         break
                     except OSError as error:
                         os.ftruncate(descriptor, 0)
@@ -268,7 +269,7 @@ class ShardCache:
         try:
             # Some network file systems lock no folders. The limit is then less exact.
             with contextlib.suppress(OSError):
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
+                _locks.lock(descriptor)
             yield
         finally:
             os.close(descriptor)
@@ -297,22 +298,13 @@ def _evict(path: Path) -> bool:
     except FileNotFoundError:
         return True
     try:
-        if not _locked(descriptor):
+        if not _locks.try_lock(descriptor):
             return False
         if _is_file(descriptor, path):
             path.unlink(missing_ok=True)
         return True
     finally:
         os.close(descriptor)
-
-
-def _locked(descriptor: int) -> bool:
-    """Lock a file for this call alone. Returns False if another one has locked it."""
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
 
 
 def _is_file(descriptor: int, path: Path) -> bool:

@@ -33,6 +33,8 @@ import numpy.typing as npt
 import torch
 
 from faceloom.errors import UserError
+from faceloom.host._files import read_into
+from faceloom.host._system import WINDOWS
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.join import FieldName, Join, shared_keys
@@ -53,7 +55,8 @@ _KNOWN_SHARDS = 512
 """Of how many shards it keeps the index: two windows of a plan, even if a shard has only 16 samples."""
 _OPENING_LOCKS = 64
 _AFTER_FORK = threading.Lock()
-os.register_at_fork(after_in_child=_AFTER_FORK._at_fork_reinit)  # type: ignore[attr-defined]
+if not WINDOWS:
+    os.register_at_fork(after_in_child=_AFTER_FORK._at_fork_reinit)  # type: ignore[attr-defined]
 _NAMED = 20
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", "float16", "bfloat16", "float32")}
@@ -454,7 +457,7 @@ def _copy(data: bytes, buffers: list[memoryview]) -> int:
 def _fill(tar: _Tar, buffers: list[memoryview], offset: int) -> int:
     """Fill ``buffers`` one after the other, reading from ``offset`` on; returns the number of bytes read."""
     done = 0
-    while buffers and (got := os.preadv(tar.descriptor, buffers, offset + done)):
+    while buffers and (got := read_into(tar.descriptor, buffers, offset + done)):
         done += got
         while buffers and got >= buffers[0].nbytes:
             got -= buffers.pop(0).nbytes

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.host._files import FOLDER_VIEWS
 from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.presence import find_lost
 from faceloom.shards._format.analysis_check import check_analysis
@@ -298,7 +299,7 @@ def _check_strays(root: Path, blocks: int, base: _Layer, layers: Sequence[_Layer
         folders += [root / LAYERS_FOLDER, *(root / LAYERS_FOLDER / layer.name for layer in layers)]
     for folder in (root, *folders):
         try:
-            paths = sorted(folder.iterdir())
+            paths = sorted(path for path in folder.iterdir() if path.name not in FOLDER_VIEWS)
         except OSError as error:
             if blocks:
                 yield Problem(str(folder.relative_to(root)), None, cannot_read(error))

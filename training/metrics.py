@@ -3,7 +3,6 @@
 import importlib.util
 import json
 import math
-import resource
 import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -16,6 +15,7 @@ import torch
 from rich.console import Console
 
 from faceloom.errors import UserError
+from faceloom.host import _processes
 from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import MetricsConfig
@@ -60,7 +60,7 @@ def peak_memory_gib(device: torch.device) -> tuple[float, float]:
     memory of the process since it started.
     """
     if device.type != "cuda":
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 / _GIB
+        peak = _processes.measure_peak_bytes() / _GIB
         return peak, peak
     stats = torch.cuda.memory_stats(device)
     torch.cuda.reset_peak_memory_stats(device)

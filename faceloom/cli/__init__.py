@@ -42,6 +42,7 @@ from faceloom.cli import (
     train,
 )
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
 from faceloom.host.terminal import PlainConsole
 from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
@@ -136,7 +137,27 @@ def _run(arguments: Sequence[str] | None) -> None:
 def _build_command() -> Any:
     command = typer.main.get_command(app)
     _show_plain_flags(command)
+    if WINDOWS:
+        _leave_only_help(command)
     return command
+
+
+def _leave_only_help(command: Any) -> None:
+    """Make each command point to WSL before it checks its arguments, so that nobody corrects these in vain."""
+    if hasattr(command, "commands"):
+        for inner in command.commands.values():
+            _leave_only_help(inner)
+        return
+    parse = command.parse_args
+
+    def parse_help(context: typer.Context, arguments: list[str]) -> Any:
+        if context.resilient_parsing:  # a shell is completing the line
+            return parse(context, arguments)
+        if "--help" not in arguments:
+            refuse_windows(f"`{context.command_path}`")
+        return parse(context, ["--help"])
+
+    command.parse_args = parse_help
 
 
 def _show_plain_flags(command: Any) -> None:

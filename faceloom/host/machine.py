@@ -32,7 +32,8 @@ def cores() -> int:
     quotas = [tuple(quota.split()) for quota in _limits("cpu", "cpu.max")]
     quotas += zip(_limits("cpu", "cpu.cfs_quota_us"), _limits("cpu", "cpu.cfs_period_us"), strict=False)
     limits = [int(quota) / int(period) for quota, period in quotas if quota not in ("max", "-1")]
-    return max(1, math.ceil(min([len(os.sched_getaffinity(0)), *limits, _slurm("CPUS_ON_NODE") or math.inf])))
+    allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1  # noqa: TID251
+    return max(1, math.ceil(min([allowed, *limits, _slurm("CPUS_ON_NODE") or math.inf])))
 
 
 def memory_bytes() -> int:

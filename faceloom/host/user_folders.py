@@ -4,6 +4,8 @@ import os
 import tempfile
 from pathlib import Path
 
+from faceloom.host._system import refuse_windows
+
 
 def in_home(name: str) -> Path | None:
     """Return ``~/name``, which need not exist. None if it cannot even be created."""
@@ -17,6 +19,7 @@ def in_home(name: str) -> Path | None:
 
 def temporary_folder(root: str | None = None) -> Path:
     """Return a folder below ``root``, by default ``TMPDIR``, that nobody but this user can read. Raises ``OSError``."""
+    refuse_windows("keeping copies of archives or remote files")
     folder = Path(root or tempfile.gettempdir()).absolute() / f"faceloom-{os.getuid()}"
     folder.mkdir(mode=0o700, exist_ok=True)
     if folder.stat().st_uid != os.getuid():

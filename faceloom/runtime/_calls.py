@@ -9,6 +9,7 @@ from pathlib import Path
 
 import ray
 
+from faceloom.host._system import refuse_windows
 from faceloom.host.terminal import PlainConsole
 from faceloom.storage.location import is_remote, location
 
@@ -27,6 +28,7 @@ def overrides_of(settings: Mapping[str, object] | None) -> list[str]:
 @contextmanager
 def calling(quiet: bool) -> Iterator[PlainConsole]:
     """A console on standard error. A connection to Ray that the block makes ends with it."""
+    refuse_windows("building or measuring")
     connected = ray.is_initialized()
     try:
         # Plain lines in a notebook. Rich would ask for widgets there, or take it for a terminal because it sets FORCE_COLOR.

@@ -17,9 +17,10 @@ from ray.exceptions import RpcError
 
 from faceloom.errors import UserError
 from faceloom.host import machine
+from faceloom.host._files import LONGEST_SOCKET
 from faceloom.runtime._node_size import memory_shares
 from faceloom.runtime._slow_start import patient
-from faceloom.runtime.cluster import _LONGEST_SOCKET, _SOCKET
+from faceloom.runtime.cluster import _SOCKET
 
 _ANSWER_S = 10
 _NO_GPU = ("", "-1", "NoDevFiles")  # the last is from old versions of Slurm
@@ -132,5 +133,5 @@ def _kill_descendants() -> None:
 def _short_folder() -> str:
     """The folder for temporary files, unless the paths of Ray's sockets would be too long there."""
     folder = tempfile.gettempdir()
-    fits = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET}")) <= _LONGEST_SOCKET
+    fits = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET}")) <= LONGEST_SOCKET
     return folder if fits else "/tmp"  # noqa: S108 - the node makes a folder of its own there

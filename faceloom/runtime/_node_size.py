@@ -9,13 +9,15 @@ from ray._private import ray_constants
 from ray._private.utils import get_num_cpus, get_shared_memory_bytes
 
 from faceloom.host import machine
+from faceloom.host._system import MACOS
 
 
 def memory_shares() -> tuple[int, int]:
     """Bytes for workers and for the object store: what this process may use, divided as Ray divides a machine's memory."""
     total = machine.memory_bytes()
-    # Ray refuses a large store that exceeds /dev/shm, and keeps a small one on disk.
-    room = max(ray_constants.REQUIRE_SHM_SIZE_THRESHOLD, 0.95 * get_shared_memory_bytes())
+    room: float = ray_constants.MAC_DEGRADED_PERF_MMAP_SIZE_LIMIT
+    if not MACOS:  # Ray refuses a large store that exceeds /dev/shm, and keeps a small one on disk
+        room = max(ray_constants.REQUIRE_SHM_SIZE_THRESHOLD, 0.95 * get_shared_memory_bytes())
     store = int(min(total * ray_constants.DEFAULT_OBJECT_STORE_MEMORY_PROPORTION, room))
     return total - store, store
 

@@ -15,13 +15,13 @@ from ray._private import services
 from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
+from faceloom.host._files import LONGEST_SOCKET
 from faceloom.host.user_folders import in_home
 from faceloom.runtime._lean_node import lean
 from faceloom.runtime._node_size import unseen_limits
 from faceloom.runtime._slow_start import patient
 
 _SOCKET = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
-_LONGEST_SOCKET = 107
 _STARTS = 4
 _ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
 """glibc would give the memory of each frame back to the system, and fetch it again page by page. These are the limits that
@@ -124,20 +124,20 @@ def _own_modules_only() -> AbstractContextManager[None]:
 def _folders() -> dict[str, str]:
     """The arguments that tell Ray where to keep the files of a new cluster.
 
-    Ray would take ``TMPDIR``, and fail if that cannot be written or if the paths of its sockets there exceed 107 bytes. If
-    they do, only large objects go there, because it may be the larger disk.
+    Ray would take ``TMPDIR``, and fail if that cannot be written or if the paths of its sockets there are too long. If
+    they are, only large objects go there, because it may be the larger disk.
     """
     temporary = tempfile.gettempdir()
     wanted = os.environ.get("RAY_TMPDIR") or temporary
     for folder in (wanted, temporary, "/tmp", "/var/tmp"):  # noqa: S108 - Ray makes a folder of its own there
         ray_folder = Path(folder).absolute() / "ray"
-        fits = len(os.fsencode(ray_folder)) + len(_SOCKET) <= _LONGEST_SOCKET
+        fits = len(os.fsencode(ray_folder)) + len(_SOCKET) <= LONGEST_SOCKET
         if fits and os.access(ray_folder if ray_folder.exists() else ray_folder.parent, os.W_OK):
             large = {} if folder in (wanted, temporary) else {"object_spilling_directory": temporary}
             return {"_temp_dir": str(ray_folder), **large}
     raise UserError(
         f"Ray cannot keep its files in {wanted}; set RAY_TMPDIR to a folder that can be written and whose path has at most "
-        f"{_LONGEST_SOCKET - len(_SOCKET) - len('/ray')} characters"
+        f"{LONGEST_SOCKET - len(_SOCKET) - len('/ray')} characters"
     )
 
 

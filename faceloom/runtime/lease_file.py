@@ -1,6 +1,5 @@
 """The file of a lease: its content, and how it is read, written and locked, on a disk or behind a URL."""
 
-import fcntl
 import json
 import os
 import secrets
@@ -14,6 +13,7 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
+from faceloom.host import _locks, _processes
 from faceloom.storage.location import is_remote
 
 RENEW_S = 5.0
@@ -44,18 +44,18 @@ class Holder:
     def this_process(cls, doing: str) -> "Holder":
         """Create the holder of a new lease for this process."""
         now = time.time()
-        started = _process_started(os.getpid())
+        started = _processes.read_start(os.getpid())
         assert started is not None
         process = (os.getuid(), os.getpid(), started)
-        return cls(doing, socket.gethostname(), _machine(), *process, secrets.token_hex(8), now, now)
+        return cls(doing, socket.gethostname(), _processes.identify_machine(), *process, secrets.token_hex(8), now, now)
 
     @property
     def alive(self) -> bool | None:
         """Whether its process is running. None if we cannot see it, because it is on another machine or hidden from us."""
-        if self.machine != _machine():
+        if self.machine != _processes.identify_machine():
             return None
-        lives = _process_started(self.pid) == self.started
-        # Where /proc is mounted with hidepid, the processes of other users are invisible.
+        lives = _processes.read_start(self.pid) == self.started
+        # On macOS, and where /proc is mounted with hidepid, the processes of other users are invisible.
         return lives if lives or os.getuid() in (0, self.user) else None
 
     def __str__(self) -> str:
@@ -107,21 +107,7 @@ def sighting(path: Path) -> Sighting | None:
 
 def clock() -> float:
     """Seconds on a clock that also runs while this machine sleeps."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-def _machine() -> str:
-    """What a process number belongs to: the boot and the container. Hosts in different containers may have the same name."""
-    return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
-
-
-def _process_started(pid: int) -> int | None:
-    """When a process started, in ticks since boot. None if there is no such process, or only a zombie."""
-    try:
-        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except OSError:
-        return None
-    return None if state in "ZX" else int(fields[18])
+    return _processes.read_uptime_s()
 
 
 def parse(data: bytes | None) -> Holder | None:
@@ -154,13 +140,11 @@ def exclusively(path: Path) -> Iterator[bool]:
 def _locked(folder: int) -> bool:
     for _ in range(_LOCK_TRIES):
         try:
-            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            time.sleep(0.1)
+            if _locks.try_lock(folder):
+                return True
         except OSError:  # NFS cannot lock folders
             return False
-        else:
-            return True
+        time.sleep(0.1)
     return False
 
 

@@ -14,9 +14,10 @@ import threading
 import time
 from types import FrameType
 
+from faceloom.host import _processes
+
 _LOOK_S = 0.2
 _GRACE_S = 5.0
-_PAGE_MIB = os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 class MemoryLimitError(MemoryError):
@@ -24,10 +25,8 @@ class MemoryLimitError(MemoryError):
 
 
 def resident_mib() -> float:
-    """Resident memory of this process in MiB, without the pages of files and of memory that is shared (Linux)."""
-    with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 - called five times per second, for days
-        _, resident, shared, *_ = file.read().split()
-    return (int(resident) - int(shared)) * _PAGE_MIB
+    """Resident memory of this process in MiB, without the pages of files and of memory that is shared."""
+    return _processes.measure_own_bytes() / 2**20
 
 
 def limit_memory(mib: int) -> None:

@@ -5,14 +5,14 @@ killed process leaves is removed like any scratch folder. The process that makes
 it as complete by making it read-only.
 """
 
-import fcntl
 import os
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from faceloom.storage.scratch import Scratch, _locked
+from faceloom.host import _locks
+from faceloom.storage.scratch import Scratch
 
 
 def shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Path:
@@ -23,10 +23,10 @@ def shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Pa
             is_linked = any(_link(other, own) for other in scratch.folder.parent.glob(f"*/{name}"))
             descriptor = os.open(own, os.O_RDONLY | os.O_CREAT, 0o600)
             if not is_linked:
-                _locked(descriptor)
+                _locks.try_lock(descriptor)
         try:
             if is_linked:
-                fcntl.flock(descriptor, fcntl.LOCK_SH)
+                _locks.lock(descriptor, shared=True)
             else:
                 make(own)
                 own.chmod(0o400)
@@ -43,7 +43,7 @@ def shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Pa
 def _link(other: Path, own: Path) -> bool:
     """Link to ``other`` if it is complete or being made. False also if it is gone, or the disk has no hard links."""
     with suppress(OSError), other.open("rb") as file:
-        if _is_complete(file.fileno()) or not _locked(file.fileno()) or _is_complete(file.fileno()):
+        if _is_complete(file.fileno()) or not _locks.try_lock(file.fileno()) or _is_complete(file.fileno()):
             os.link(other, own)
             return True
     return False
@@ -58,7 +58,7 @@ def _alone_in(folder: Path) -> Iterator[None]:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         with suppress(OSError):  # NFS does not lock folders; two processes may then both make a copy
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            _locks.lock(descriptor)
         yield
     finally:
         os.close(descriptor)

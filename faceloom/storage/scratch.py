@@ -5,7 +5,6 @@ which the kernel releases when the process dies). A process that creates a new f
 holds.
 """
 
-import fcntl
 import os
 import secrets
 import shutil
@@ -13,6 +12,7 @@ import tempfile
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.host import _locks
 from faceloom.host.user_folders import temporary_folder
 
 _LOCK = ".lock"
@@ -57,7 +57,7 @@ class Scratch:
             folder = self._of_user / f"{os.getpid()}-{secrets.token_hex(8)}"
             lock = _lock_of(folder)
             descriptor = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-            if _locked(descriptor) and lock.exists():  # else another process has just removed it as a leftover
+            if _locks.try_lock(descriptor) and lock.exists():  # else another process has just removed it as a leftover
                 folder.mkdir(mode=0o700)
                 return descriptor, folder
             os.close(descriptor)
@@ -69,7 +69,7 @@ class Scratch:
             except FileNotFoundError:
                 continue
             try:
-                if _locked(descriptor):
+                if _locks.try_lock(descriptor):
                     shutil.rmtree(lock.with_suffix(""), ignore_errors=True)
                     lock.unlink(missing_ok=True)
             finally:
@@ -78,11 +78,3 @@ class Scratch:
 
 def _lock_of(folder: Path) -> Path:
     return folder.with_name(folder.name + _LOCK)
-
-
-def _locked(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

@@ -21,6 +21,7 @@ from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.host import _files
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
 
@@ -246,7 +247,7 @@ def _as_os_error(error: Exception) -> Exception:
         return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
     unexplained = type(error) is OSError and not error.strerror
     if unexplained or is_of_storage(error) or is_transient(error):
-        return OSError(errno.EREMOTEIO, f"{reason(error)}; {remedy(error)}")
+        return OSError(_files.REMOTE_ERRNO, f"{reason(error)}; {remedy(error)}")
     return error
 
 

@@ -1,7 +1,6 @@
 """What all downloads of models share: one process at a time, a short wait for the first answer, and errors in plain words."""
 
 import errno
-import fcntl
 import os
 import subprocess
 import sys
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from faceloom.errors import UserError
+from faceloom.host import _locks
 
 FIRST_ANSWER_S = 4.0
 """A server other than the hub is out of reach if it says nothing for this long. Firewalls often drop requests silently."""
@@ -137,8 +137,7 @@ def one_process_at_a_time(lock_file: Path) -> Iterator[None]:
         # File systems without locks differ in their errors: Lustre gives ENOSYS, NFS gives ENOLCK. Several processes may
         # then download, and each moves complete files into place.
         with suppress(OSError):
-            # The kernel releases the lock when the process dies, however it dies.
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            _locks.lock(lock.fileno())
         yield
 
 

@@ -5,7 +5,6 @@ these files, because layers and training runs depend on its checksum. A file is 
 makes one look lost.
 """
 
-import fcntl
 import json
 import os
 import re
@@ -21,6 +20,7 @@ from typing import Annotated, BinaryIO
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
+from faceloom.host import _locks
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import parquet_source, read_range
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
@@ -116,8 +116,8 @@ def _locking(root: Path) -> Iterator[None]:
         if not is_remote(root):
             with suppress(OSError):
                 held.callback(os.close, descriptor := os.open(root, os.O_RDONLY))
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
-                held.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)  # a child that is forked meanwhile would keep it
+                _locks.lock(descriptor)
+                held.callback(_locks.unlock, descriptor)  # a child that is forked meanwhile would keep it
         yield
 
 

@@ -5,7 +5,6 @@ flushed to disk and renamed. Then the folder is flushed too; otherwise a rename 
 remote file is uploaded: an object store shows an object only when it has all of it.
 """
 
-import errno
 import io
 import os
 import re
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, TypeVar
 
 from faceloom.errors import UserError
+from faceloom.host._files import FOLDER_VIEWS, sync_folder
 from faceloom.shards._format.remote_files import copy_file, delete_file, list_entries
 from faceloom.storage import transfers
 from faceloom.storage.location import is_remote
@@ -67,7 +67,7 @@ def replacement(path: Path) -> Iterator[BinaryIO]:
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def read_bytes(path: Path) -> bytes:
@@ -139,9 +139,9 @@ def part_tables(folder: Path, but: Container[int] = ()) -> list[Path]:
 
 
 def file_names(folder: Path) -> set[str]:
-    """The names of all entries in a folder, from one listing; empty if the folder does not exist."""
+    """The names in a folder, without a file manager's, from one listing; empty if the folder does not exist."""
     try:
-        return set(list_entries(folder) if is_remote(folder) else os.listdir(folder))  # noqa: PTH208 - makes no paths
+        return set(list_entries(folder) if is_remote(folder) else os.listdir(folder)) - FOLDER_VIEWS  # noqa: PTH208 - makes no paths
     except (FileNotFoundError, NotADirectoryError):
         return set()
 
@@ -176,7 +176,7 @@ def make_folder(folder: Path) -> None:
         return
     make_folder(folder.parent)
     folder.mkdir(exist_ok=True)
-    _sync_folder(folder.parent)
+    sync_folder(folder.parent)
 
 
 def move_folder(folder: Path, target: Path) -> None:
@@ -189,7 +189,7 @@ def move_folder(folder: Path, target: Path) -> None:
             f"{target} is remote, where a folder with many files cannot appear all at once; choose a local folder"
         )
     folder.replace(target)
-    _sync_folder(target.parent)
+    sync_folder(target.parent)
 
 
 def move_file(path: Path, target: Path) -> None:
@@ -200,7 +200,7 @@ def move_file(path: Path, target: Path) -> None:
     if not is_remote(path):
         with suppress(FileNotFoundError):
             path.replace(target)
-        _sync_folder(target.parent)
+        sync_folder(target.parent)
         return
     with suppress(FileNotFoundError):
         copy_file(path, target)
@@ -216,7 +216,7 @@ def remove_files(paths: Sequence[Path]) -> None:
     for path in there:
         path.unlink(missing_ok=True)
     for folder in {path.parent for path in there}:
-        _sync_folder(folder)
+        sync_folder(folder)
 
 
 def files_below(folder: Path) -> list[Path]:
@@ -264,15 +264,3 @@ def _write_remote(path: Path, data: bytes | Callable[[BinaryIO], object]) -> Non
         transfers.upload(local, path)
     finally:
         local.unlink(missing_ok=True)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    except OSError as error:
-        # Some network file systems cannot flush a folder; the rename itself has happened by now.
-        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
-            raise
-    finally:
-        os.close(descriptor)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
+from faceloom.host._files import allow_open_files, open_to_read
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.finding import DATASET_FOLDER, is_build
@@ -39,6 +40,7 @@ class DatasetFiles:
     """
 
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
+        allow_open_files()
         self.root = str(root).removeprefix(_FILE)
         self.cache = cache
         self._connections: dict[int, tuple[Any, str]] = {}
@@ -63,7 +65,7 @@ class DatasetFiles:
         if self.cache is not None:
             return self.cache.open(self.name(file), sha256)
         try:
-            return os.open(self.name(file), os.O_RDONLY)
+            return open_to_read(self.name(file))
         except FileNotFoundError as error:
             raise DamageError(f"{self.name(file)}: missing") from error
 

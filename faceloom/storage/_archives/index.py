@@ -4,7 +4,6 @@ The file is named after the archive's version, so a replaced archive gets anothe
 """
 
 import errno
-import fcntl
 import hashlib
 import os
 import sqlite3
@@ -15,6 +14,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from faceloom.host import _locks
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage._archives.entries import ArchiveError, Entry
 from faceloom.storage._archives.from_head import copy_from_head
@@ -113,7 +113,7 @@ class Index:
         _remove_unused(self._file.parent)
         lock, draft = self._file.with_suffix(".lock"), self._file.with_suffix(".draft")
         with lock.open("w") as held:
-            fcntl.flock(held, fcntl.LOCK_EX)
+            _locks.lock(held.fileno())
             if not self._file.exists():
                 draft.unlink(missing_ok=True)  # of a process that failed
                 if not copy_from_head(find_folder, self.key, draft):
@@ -152,9 +152,9 @@ def remove_indexes() -> None:
         if not file.suffix:
             file.unlink(missing_ok=True)
         elif file.suffix == ".draft":
-            with suppress(BlockingIOError), file.with_suffix(".lock").open("w") as lock:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                file.unlink(missing_ok=True)
+            with file.with_suffix(".lock").open("w") as lock:
+                if _locks.try_lock(lock.fileno()):
+                    file.unlink(missing_ok=True)
 
 
 @cache

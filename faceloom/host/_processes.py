@@ -1,0 +1,50 @@
+"""What Linux and macOS tell about processes: their identity, their time and their memory."""
+
+import mmap
+import os
+import time
+from pathlib import Path
+
+from faceloom.host import _macos
+from faceloom.host._system import MACOS
+
+
+def identify_machine() -> str:
+    """What a process number belongs to: the boot and the container. Hosts in different containers may have the same name."""
+    if MACOS:
+        return _macos.read_boot_id()
+    return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
+
+
+def read_start(pid: int) -> int | None:
+    """When a process started, in ticks since boot. None if there is no such process, or only a zombie, or if it is hidden."""
+    try:
+        if MACOS:
+            usage = _macos.read_usage(pid)
+            return None if usage.proc_exit_abstime else int(usage.proc_start_abstime)
+        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except OSError:
+        return None
+    return None if state in "ZX" else int(fields[18])
+
+
+def read_uptime_s() -> float:
+    """Seconds since boot, including those in which the machine slept."""
+    # On macOS, time.monotonic() reads another clock, which stops during sleep.
+    return time.clock_gettime(time.CLOCK_MONOTONIC if MACOS else time.CLOCK_BOOTTIME)
+
+
+def measure_own_bytes() -> int:
+    """The memory of this process, without the pages of files and of memory that is shared."""
+    if MACOS:
+        return int(_macos.read_usage(os.getpid()).phys_footprint)
+    with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 - called five times per second, for days
+        _, resident, shared, *_ = file.read().split()
+    return (int(resident) - int(shared)) * mmap.PAGESIZE
+
+
+def measure_peak_bytes() -> int:
+    """The most resident memory that this process has had."""
+    import resource  # Windows lacks it
+
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if MACOS else 1024)
