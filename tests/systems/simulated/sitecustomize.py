@@ -1,0 +1,101 @@
+"""Makes Linux look like ``SIMULATED_SYSTEM``, darwin or win32, to Faceloom's code. Libraries still see Linux."""
+
+import builtins
+import ctypes
+import errno
+import os
+import resource
+import struct
+import sys
+import time
+from importlib import import_module
+from pathlib import Path
+from types import SimpleNamespace
+
+SYSTEM = os.environ["SIMULATED_SYSTEM"]
+LINUX_ONLY = {
+    "os": "sched_getaffinity sched_setaffinity posix_fallocate posix_fadvise fdatasync memfd_create getxattr O_TMPFILE",
+    "time": "CLOCK_BOOTTIME",
+    "errno": "EREMOTEIO",
+}
+UNIX_ONLY = {
+    "os": "fork register_at_fork getuid geteuid pread preadv pwrite sysconf statvfs uname nice killpg O_DIRECTORY",
+    "time": "clock_gettime",
+    "signal": "SIGKILL SIGHUP SIGUSR1 SIGURG SIGALRM SIGPIPE pthread_kill",
+}
+UNIX_MODULES = {"fcntl", "resource", "pwd", "grp", "termios"}
+O_BINARY = 1 << 30
+
+
+def called_by_faceloom():
+    frame = sys._getframe(2)
+    while frame.f_globals.get("__name__", "").startswith("pathlib"):
+        frame = frame.f_back
+    return frame.f_globals.get("__name__", "").startswith("faceloom")
+
+
+def hide(module, names):
+    hidden = {name: vars(module).pop(name) for name in names.split() if name in vars(module)}
+
+    def find(name):
+        if name not in hidden or called_by_faceloom():
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        return hidden[name]
+
+    module.__getattr__ = find
+
+
+def hide_files(event, arguments):
+    if event == "open" and str(arguments[0]).startswith(("/proc/", "/sys/")) and called_by_faceloom():
+        raise FileNotFoundError(errno.ENOENT, "No such file or directory", arguments[0])
+
+
+def import_on_windows(name, *arguments, real=builtins.__import__, **named):
+    if name in UNIX_MODULES and called_by_faceloom():
+        raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+    return real(name, *arguments, **named)
+
+
+def open_on_windows(path, flags, *arguments, real=os.open, **named):
+    assert flags & O_BINARY or not called_by_faceloom(), f"{path} would be read as text"
+    return real(path, flags & ~O_BINARY, *arguments, **named)
+
+
+def proc_pid_rusage(pid, flavor, buffer):
+    """``rusage_info_v0`` is a UUID and ten numbers, ending with resident size, footprint, start and exit."""
+    assert flavor == 0
+    try:
+        state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        pages = Path(f"/proc/{pid}/statm").read_text().split()
+    except OSError:
+        ctypes.set_errno(errno.ESRCH)
+        return -1
+    resident, shared = (int(count) * resource.getpagesize() for count in pages[1:3])
+    ended = time.monotonic_ns() if state == "Z" else 0
+    struct.pack_into("16s10Q", buffer._obj, 0, b"", *[0] * 6, resident, resident - shared, int(fields[18]), ended)
+    return 0
+
+
+def sysctlbyname(name, value, size, *_):
+    value.value = {b"kern.bootsessionuuid": b"5A1B2C3D-0000-4000-8000-00000000000F"}[name]
+    return -(size._obj.value < 37)
+
+
+def getrusage_on_macos(who, real=resource.getrusage):
+    usage = real(who)
+    return SimpleNamespace(ru_maxrss=usage.ru_maxrss * 1024) if called_by_faceloom() else usage
+
+
+import_module("faceloom.errors")
+sys.platform = SYSTEM
+import_module("faceloom.host._system")
+sys.platform = "linux"
+sys.addaudithook(hide_files)
+for name in LINUX_ONLY | UNIX_ONLY:
+    hide(import_module(name), f"{LINUX_ONLY.get(name, '')} {UNIX_ONLY.get(name, '') if SYSTEM == 'win32' else ''}")
+if SYSTEM == "win32":
+    builtins.__import__, os.open, os.O_BINARY = import_on_windows, open_on_windows, O_BINARY
+else:
+    import_module("faceloom.host._macos")._load_library = lambda: sys.modules[__name__]
+    resource.getrusage = getrusage_on_macos
+    resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
