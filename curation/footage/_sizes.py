@@ -76,7 +76,7 @@ class SizeWatch:
 
     def sizes(self, container: av.container.InputContainer) -> list[tuple[int, Stored]]:
         """Each size with the number of its first packet."""
-        stated = self._stream.sample_aspect_ratio
+        stated = self._stream.sample_aspect_ratio or None
         first = self._decoded(*self._first) if self._first and self._changes else None
         first = first or (self._stream.width, self._stream.height, stated)
         sizes: list[tuple[int, Stored]] = []
@@ -97,7 +97,7 @@ class SizeWatch:
             decoder.decode(None)
         except av.FFmpegError:
             return None
-        return (decoder.width, decoder.height, decoder.sample_aspect_ratio) if decoder.format else None
+        return (decoder.width, decoder.height, decoder.sample_aspect_ratio or None) if decoder.format else None
 
 
 def same_shape(size: tuple[float, float], other: tuple[float, float]) -> bool:

@@ -20,6 +20,7 @@ import av
 from faceloom.curation.footage._damage.strays import drop_strays
 from faceloom.curation.footage._timeline import Jumps, Recording, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
+from faceloom.host._pyav import ANY_TAGS
 
 MAX_PIXELS = 8192 * 4352
 """Maximum number of pixels in one picture: 8K, with some room. A header of a few bytes can ask for a thousand times as much
@@ -40,8 +41,8 @@ DECODER_OPTIONS = {"max_pixels": str(MAX_PIXELS)}
 """Options for the codec context of a video stream."""
 _SALVAGING = {"resync_size": str(1 << 30)}  # else a transport stream ends at 64 KiB of zeros
 _SEQUENCE_HEADER = b"\0\0\x01\xb3"  # of MPEG-1 and MPEG-2; the next three bytes are the size
-_UNDECODED = [{"threads": "1", "skip_frame": "all"}] * 16
-"""Options for each stream; more streams than this are unusual, and are only opened more slowly."""
+_UNDECODED = {"threads": "1", "skip_frame": "all"}
+_HEADERLESS = ("mpeg", "flv", "swf")  # their streams appear only with the packets, and get no options
 
 
 def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av.container.InputContainer:
@@ -58,17 +59,17 @@ def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av
     """
     # An absolute path cannot begin with the name of a protocol: a file called "concat:a|b" is one file.
     absolute = os.path.abspath(path)  # noqa: PTH100 - links are not resolved
-    return av.open(
-        absolute,
-        options=_OPTIONS | DECODER_OPTIONS | (_SALVAGING if salvage else {}),
-        stream_options=None if decode else _UNDECODED,  # type: ignore[arg-type]  # PyAV's annotation is wrong
-        metadata_errors="replace",
-    )
+    options = _OPTIONS | DECODER_OPTIONS | (_SALVAGING if salvage else {}) | ({} if decode else _UNDECODED)
+    container = av.open(absolute, "r", options=options, **ANY_TAGS)
+    if not decode and container.format.name in _HEADERLESS:
+        container.close()
+        raise ValueError(f"{path} has no header that lists its streams")
+    return container
 
 
 def _open_stream(stream: BinaryIO) -> av.container.InputContainer:
     """Like :func:`open_footage`, for a file that is read by ranges."""
-    return av.open(stream, "r", options=_OPTIONS | DECODER_OPTIONS, metadata_errors="replace")
+    return av.open(stream, "r", options=_OPTIONS | DECODER_OPTIONS, **ANY_TAGS)
 
 
 def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:

@@ -69,7 +69,7 @@ def _packets_for(
         container.seek(tick, stream=stream)
         yield from packets_of(container, stream)
         return
-    assert stream.time_base is not None
+    assert stream.time_base
     for lead_s in filter(None, _LEADS_S):
         container.seek(tick - round(lead_s / stream.time_base), stream=stream)
         packets = packets_of(container, stream)

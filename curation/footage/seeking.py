@@ -38,7 +38,7 @@ def frames_from(
 
     Returns None if no such key frame is found. The file must then be decoded from its start.
     """
-    assert stream.time_base is not None
+    assert stream.time_base
     latest_s = float(pts_s[index]) - settling_s(container)
     for lead_s in _LEADS_S:
         if latest_s - lead_s <= pts_s[0]:

@@ -614,7 +614,7 @@ class FrameReader:
         with self._probe._open() as container:
             stream = _pictures(container)
             assert stream is not None
-            assert stream.time_base is not None
+            assert stream.time_base
             ticks = np.rint(self._probe.pts_s[wanted] / float(stream.time_base)).astype(int).tolist()
             yield from _decode_chosen(
                 container, stream, dict(zip(wanted, ticks, strict=True)), needless, seek=wanted[0] > 0
