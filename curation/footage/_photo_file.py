@@ -12,7 +12,7 @@ from pathlib import Path
 import av
 import cv2
 import numpy as np
-import pi_heif
+import pillow_heif
 from PIL import ExifTags, Image, ImageCms
 
 from faceloom.curation.footage.colours import RgbConverter
@@ -21,7 +21,7 @@ from faceloom.curation.footage.video import Probe, VideoError
 MOST_PIXELS, _MOST_MIB = 128_000_000, 512
 # No format that needs another program (EPS), and none that is a list of other files.
 _FORMATS = ("JPEG", "HEIF", "PNG", "WEBP", "AVIF", "TIFF", "BMP", "GIF", "PPM")
-pi_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
+pillow_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_images=False)
 # What Pillow raises for damaged files. Some formats raise Python's own exceptions.
 _DAMAGED = (OSError, ValueError, SyntaxError, EOFError, IndexError, RuntimeError, struct.error)
 _STRIP_PIXELS, _ENOUGH_PX = 4_000_000, 2048
