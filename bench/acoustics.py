@@ -4,15 +4,10 @@
     python -m bench.acoustics OTHER_FOLDER --fit
 
 A folder has audio or video files in ``speech/``, ``music/`` and ``noise/``. Only those in ``music/`` may have music.
-``--fit`` replaces the packaged weights, so give it other speakers, pieces and noises than you measure on.
+``--fit`` writes a new version of the weights, so give it other speakers, pieces and noises than you measure on.
 
-The packaged 2,641 weights come from 12,000 mixtures; the names below are Debian's packages. The speech is that of 21 videos
-of bench.verdicts' makers for tuning, asterisk-core-sounds and codec2-examples. The music is synthetic tunes, and 93 pieces
-of drascula-music, hyperrogue-music, nexuiz-music and wesnoth-1.16-music. The noise is three videos without speech, and 63
-sounds of lincity-ng-data in which YAMNet finds no music.
-
-The recorded result has videos of other makers, 46 other sounds of that package, and 27 pieces of asc-music,
-asterisk-moh-opsound, lincity-ng-data and singularity-music.
+The recorded result has nothing that version 1 was fitted on: videos of other makers, 46 other sounds of Debian's
+lincity-ng-data, and 27 pieces of asc-music, asterisk-moh-opsound, lincity-ng-data and singularity-music.
 """
 
 import argparse
@@ -25,12 +20,14 @@ import av
 import numpy as np
 from scipy import fft
 
+from bench.refitting import add_source_option, choose_newest, store_version
 from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
-from faceloom.curation._audio.music import WEIGHTS, find_cues, read_weights, score_music
+from faceloom.curation._audio.music import find_cues, read_weights, score_music
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._music import LEAST_MUSIC, MOST_IN_VOICE
 
 RECORDED_PAIRS, SYNTHETIC_PAIRS, EPOCHS, BATCH = 5000, 1000, 30, 100
+_KINDS = "speech", "music", "noise"
 
 
 def read_audio(path: Path) -> np.ndarray:
@@ -55,8 +52,7 @@ class Mixer:
     """Draws sounds of so many ``seconds`` from ``folder``."""
 
     def __init__(self, folder: Path, seconds: int, seed: int = 0) -> None:
-        kinds = "speech", "music", "noise"
-        self.sounds = {kind: [*map(read_audio, sorted((folder / kind).iterdir()))] for kind in kinds}
+        self.sounds = {kind: [*map(read_audio, sorted((folder / kind).iterdir()))] for kind in _KINDS}
         self.random, self.length = np.random.default_rng(seed), seconds * SOUND_RATE
         self.hz = fft.rfftfreq(self.length, 1 / SOUND_RATE)
 
@@ -142,8 +138,8 @@ def draw_examples(folder: Path, *, synthetic: bool) -> np.ndarray:
     return np.stack([find_cues(each)[::2].copy() for pair in pairs for each in pair])
 
 
-def fit(cues: np.ndarray) -> None:
-    """Train the network on the result of :func:`draw_examples`, and store its weights."""
+def fit(cues: np.ndarray, file: Path) -> None:
+    """Train the network on the result of :func:`draw_examples`, and store its weights in ``file``."""
     import torch
 
     torch.manual_seed(0)
@@ -163,12 +159,12 @@ def fit(cues: np.ndarray) -> None:
     frame, clip, score = (torch.vstack([each.weight.T, each.bias]).detach().numpy() for each in layers)
     frame[:-1] /= spread[:, None]
     frame[-1] -= mean @ frame[:-1]
-    np.savez(WEIGHTS, frame=frame.astype(np.float16), clip=clip.astype(np.float16), score=score.astype(np.float16))
+    np.savez(file, frame=frame.astype(np.float16), clip=clip.astype(np.float16), score=score.astype(np.float16))
 
 
 def report(mixer: Mixer) -> None:
     """Print a row for each condition."""
-    weights, found = read_weights(), defaultdict(list)
+    weights, found = read_weights(choose_newest().locate("music")), defaultdict(list)
     for name, audio in mixer.list_cases():
         found[name].append((score_music(audio, weights), measure_snr_db(audio), measure_bandwidth_hz(audio)))
     print("| speech | clips | has music | no voice reference | snr_db: p10, p50, p90 | bandwidth below 4.5 kHz |")
@@ -183,9 +179,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--fit", action="store_true")
+    add_source_option(parser)
     options = parser.parse_args()
     if options.fit:
-        fit(np.concatenate([draw_examples(options.folder, synthetic=each) for each in (False, True)]))
+        cues = np.concatenate([draw_examples(options.folder, synthetic=each) for each in (False, True)])
+        files = [file for kind in _KINDS for file in sorted((options.folder / kind).iterdir())]
+        store_version("music", lambda path: fit(cues, path), files, options.sources)
     else:
         report(Mixer(options.folder, 5))
 

@@ -2,8 +2,7 @@
 
     python -m bench.company COCO TALKERS [--write]
 
-The 385 packaged numbers come from 115 crops of 32 makers for tuning, and 100 photos of COCO 2017 with its annotators'
-outlines (lizhogn/tiny_coco_dataset). Each half of the makers and photos is judged by a fit on the other half.
+Each half of the makers and photos is judged by a fit on the other half.
 """
 
 import argparse
@@ -17,10 +16,12 @@ import numpy as np
 import scipy
 from PIL import Image
 
+from bench.refitting import add_source_option, store_version
 from faceloom.curation._vision.character import CharacterConfig
-from faceloom.curation._vision.silhouettes import SilhouetteFinder
-from faceloom.curation.measure._company import FITTED, Company, load_describer, measure_share
+from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE, SilhouetteFinder
+from faceloom.curation.measure._company import Company, load_describer, measure_share
 
+_OUTLINES = "annotations/instances_*.json"
 _PX = 256
 _VIEWS = 5  # of a photo with people; others get two
 _DECAY = 0.01
@@ -37,11 +38,11 @@ class Example(NamedTuple):
 
 def read_photos(folder: Path) -> Iterator[tuple[np.ndarray, np.ndarray]]:
     """Each photo in COCO's layout, uint8 RGB ``[H, W, 3]``, with the mask of its people, float32 ``[H, W]``."""
-    for file in sorted(folder.glob("annotations/instances_*.json")):
+    for file in sorted(folder.glob(_OUTLINES)):
         listed = json.loads(file.read_text())
         people = [each for each in listed["annotations"] if each["category_id"] == 1]
         for image in listed["images"]:
-            photo = _read(folder / file.stem.removeprefix("instances_") / image["file_name"])
+            photo = _read(_locate_photo(file, image["file_name"]))
             mask = np.zeros(photo.shape[:2], np.float32)
             for shape in (each["segmentation"] for each in people if each["image_id"] == image["id"]):
                 if isinstance(shape, dict):  # a crowd, as lengths of runs down the columns
@@ -93,6 +94,17 @@ def fit(examples: Sequence[Example]) -> np.ndarray:
     return np.append(best[:-1] / deviation, best[-1] - best[:-1] @ (mean / deviation)).astype(np.float32)
 
 
+def _locate_photo(outlines: Path, name: str) -> Path:
+    return outlines.parents[1] / outlines.stem.removeprefix("instances_") / name
+
+
+def _list_inputs(coco: Path, talkers: Path) -> Iterator[Path]:
+    yield from sorted(talkers.glob("*/*"))
+    for file in sorted(coco.glob(_OUTLINES)):
+        yield file
+        yield from (_locate_photo(file, image["file_name"]) for image in json.loads(file.read_text())["images"])
+
+
 def _read(file: Path) -> np.ndarray:
     return np.asarray(Image.open(file).convert("RGB"))
 
@@ -106,7 +118,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("coco", type=Path, help="photos and annotations/instances_*.json")
     parser.add_argument("talkers", type=Path, help="a folder for each maker, with crops that show one person")
-    parser.add_argument("--write", action="store_true", help="replace the measure's weights with a fit on both halves")
+    parser.add_argument("--write", action="store_true", help="store a fit on both halves as a new version")
+    add_source_option(parser)
     given = parser.parse_args()
     examples = list(make_examples(given.coco, given.talkers))
     without = [fit([each for each in examples if each.half != half]) for half in (0, 1)]
@@ -115,7 +128,8 @@ def main() -> None:
         over = [measure_share(each.patches, without[each.half]) > limit for each in examples if each.kind == kind]
         print(f"{kind}: {sum(over)} of {len(over)} rejected")
     if given.write:
-        np.save(FITTED, fit(examples))
+        files, networks = _list_inputs(given.coco, given.talkers), [*Company.models, SEGMENTATION_FILE]
+        store_version("company", lambda path: np.save(path, fit(examples)), files, given.sources, networks)
 
 
 if __name__ == "__main__":

@@ -5,11 +5,7 @@
 FOLDER has a subfolder of portraits (JPEG or PNG) for each group of people or kind of cover. Each gets a row.
 
 With `--fit`, all faces must be uncovered, and each subfolder counts alike. Hands, microphones, sunglasses and other things
-are drawn at or near them, and the result replaces `curation/_vision/covers.json`.
-
-The 770 packaged numbers come from 1,800 variations of 454 pictures: the even ids of the Face Research Lab London Set
-(DeBruine & Jones, 2017; CC BY 4.0), and frames of 56 public videos. Most of these are bench.verdicts' videos for tuning,
-and have no known licence.
+are drawn at or near them, and the result is a new version of the weights `covers`.
 """
 
 import argparse
@@ -22,7 +18,8 @@ import scipy
 from PIL import Image
 
 from bench.covers_drawn import draw_cover, wear
-from faceloom.curation._vision.covers import DINO_FILE, FIT_FILE, PARTS, CoverFinder
+from bench.refitting import add_source_option, choose_newest, store_version
+from faceloom.curation._vision.covers import DINO_FILE, PARTS, CoverFinder
 from faceloom.curation.measure._cover import Cover
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.weights.models import model_path
@@ -36,12 +33,16 @@ Portrait = tuple[np.ndarray, np.ndarray]
 
 def read_portraits(folder: Path, landmarker: Landmarker) -> Iterator[Portrait]:
     """The pictures of ``folder`` that show a face."""
-    for path in sorted(each for each in folder.iterdir() if each.suffix.lower() in (".jpg", ".jpeg", ".png")):
+    for path in _list_pictures(folder):
         image = Image.open(path).convert("RGB")
         image.thumbnail((_LONGEST_PX, _LONGEST_PX))
         picture = np.array(image)
         for face in landmarker.faces(picture, (0, 0, *image.size))[:1]:
             yield picture, face.points[:, :2] * image.size
+
+
+def _list_pictures(folder: Path) -> list[Path]:
+    return sorted(each for each in folder.iterdir() if each.suffix.lower() in (".jpg", ".jpeg", ".png"))
 
 
 def fit(groups: list[list[Portrait]], finder: CoverFinder, drawings: int = _DRAWINGS) -> dict[str, list[float]]:
@@ -78,15 +79,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--fit", action="store_true")
+    add_source_option(parser)
     given = parser.parse_args()
-    finder = CoverFinder(model_path(DINO_FILE, "bench.covers"))
+    finder = CoverFinder(model_path(DINO_FILE, "bench.covers"), choose_newest().locate("covers"))
     landmarker = Landmarker(model_path("face_landmarker", "bench.covers"))
     folders = sorted(given.folder.glob("*/"))
     groups = {folder.name: group for folder in folders if (group := [*read_portraits(folder, landmarker)])}
     if not groups:
         parser.error(f"no subfolder of {given.folder} has a picture of a face")
     if given.fit:
-        FIT_FILE.write_text(json.dumps(fit([*groups.values()], finder)) + "\n")
+        text = json.dumps(fit([*groups.values()], finder)) + "\n"
+        files = [file for folder in folders for file in _list_pictures(folder)]
+        store_version(
+            "covers", lambda path: path.write_text(text), files, given.sources, [DINO_FILE, "face_landmarker"]
+        )
         return
     print("| | faces | covered | mouth, highest | eyes, highest |\n|---|---|---|---|---|")
     for name, group in groups.items():

@@ -13,12 +13,13 @@ from pathlib import Path
 import numpy as np
 from PIL import Image, ImageOps
 
+from bench.refitting import store_version
 from faceloom import Window
-from faceloom.building._drawn import CAPTIONS
 from faceloom.curation.measure.words import Words
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.shards.schema import HEIGHT
+from faceloom.weights import hub
 
 
 class Still(Window):
@@ -43,16 +44,19 @@ class Still(Window):
 
 
 def store_captions(words: Words) -> None:
-    """Write the embeddings of the loaded measure into the package."""
-    siglip = words.loaded
-    np.savez(CAPTIONS, **{text: (siglip._scale * each).astype(np.float16) for text, each in siglip._texts.items()})
+    """Write the embeddings of the loaded measure as a new version of ``drawn_captions``. The file names its texts."""
+    siglip, folder, row = words.loaded, words._folder(), hub.recorded(words.model)
+    embedded = {text: (siglip._scale * each).astype(np.float16) for text, each in siglip._texts.items()}
+    files = sorted(filter(Path.is_file, folder.iterdir()))
+    sources = [(str(folder), row.hub_id, row.licence)] if row else []
+    store_version("drawn_captions", lambda path: np.savez(path, **embedded), files, sources)
 
 
 def main() -> None:
     """Print each score, then what some limits would reject."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folders", nargs=2, type=Path, metavar="FOLDER")
-    parser.add_argument("--store", action="store_true", help="also renew the embeddings that builds use for their note")
+    parser.add_argument("--store", action="store_true", help="also store a new version of the captions' embeddings")
     words = Words()
     words = words.using(words.load("cpu"))
     if parser.parse_args().store:

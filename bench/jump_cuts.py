@@ -2,7 +2,7 @@
 
     python -m bench.jump_cuts FOOTAGE [--labels FOLDER] [--write]
 
-The packaged model comes from 34 of bench.verdicts' makers for tuning. Each fifth of them is judged by a fit to the others.
+Each fifth of bench.verdicts' makers for tuning is judged by a fit to the others.
 Some steps are also compressed at about 256×144 px, with a key frame at the step.
 """
 
@@ -19,6 +19,7 @@ import numpy as np
 from scipy.optimize import minimize
 from scipy.special import expit
 
+from bench.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
 from faceloom.building._recipe import Recipe
 from faceloom.curation._analyse.footage import Footage
@@ -29,11 +30,12 @@ from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.edits import EditConfig, jump_scores
-from faceloom.curation._vision.jumps import LEAST_ODDS, WEIGHTS, describe_suspects, weigh
+from faceloom.curation._vision.jumps import LEAST_ODDS, describe_suspects, weigh
 from faceloom.curation._vision.steps import StepFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.model_files import census_weights
 from faceloom.weights.models import file_sha256, model_path
 
 _MADE = {"time left out": 24, "punch-in": 2, "lost frames": 10, "jolt": 4, "light": 2, "key frame": 6}
@@ -194,22 +196,29 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("footage", type=Path, help="a folder with labelled videos of two makers or more")
     parser.add_argument("--labels", type=Path, default=OURS, help="as for bench.verdicts")
-    parser.add_argument("--write", action="store_true", help="replace the weights in the package")
+    parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
+    add_source_option(parser)
     given = parser.parse_args()
     config = Recipe(overrides=["character.silhouettes=false", "overlays.find=false", "edits.find=false"]).settings()
     tools = FaceTools.load(model_path("face_landmarker", "bench.jump_cuts"), config)
     paths = {file_sha256(path): path for path in given.footage.rglob("*") if path.is_file()}
-    by_maker = [
-        [each for video in videos for each in make_examples(read_take(paths[video.sha256], tools, config), video)]
+    used = [
+        videos
         for maker in read_makers(given.labels)
         if not maker.is_aside and (videos := [video for video in maker.videos if video.sha256 in paths])
+    ]
+    by_maker = [
+        [each for video in videos for each in make_examples(read_take(paths[video.sha256], tools, config), video)]
+        for videos in used
     ]
     if len(by_maker) < 2:
         parser.error(f"{given.footage} needs labelled videos of two makers or more")
     print_report(by_maker)
     if given.write:
         weights = fit([each for own in by_maker for each in own])
-        WEIGHTS.write_text(json.dumps([each.round(4).tolist() for each in weights]) + "\n")
+        text = json.dumps([each.round(4).tolist() for each in weights]) + "\n"
+        files = [*(paths[video.sha256] for videos in used for video in videos), *sorted(given.labels.glob("*.yaml"))]
+        store_version("jumps", lambda path: path.write_text(text), files, given.sources, census_weights(config))
 
 
 if __name__ == "__main__":

@@ -1,12 +1,12 @@
-"""Fits the weights in ``curation/_vision/laid_text.py`` to the videos of a folder that have labels and are for tuning.
+"""Fits the weights ``laid_text`` to the videos of a folder that have labels and are for tuning.
 
-    python -m bench.overlay_weights FOLDER [--labels FOLDER]
+    python -m bench.overlay_weights FOLDER [--labels FOLDER] [--write]
 
-The model weighs nine cues, such as whether a line is bright, centred, pinned to the frame, or moves. The packaged weights
-come from 1,215 model-labelled lines of 27 makers.
+The model weighs nine cues, such as whether a line is bright, centred, pinned to the frame, or moves.
 """
 
 import argparse
+import json
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 from scipy.special import expit
 
+from bench.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._networks.text_networks import Line
@@ -21,6 +22,7 @@ from faceloom.curation._vision.laid_text import Cues, bound_line, measure_cues
 from faceloom.curation._vision.views import POSSIBLE, SURE, Views
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.model_files import _overlay_weights, census_weights
 from faceloom.weights.models import file_sha256, model_path
 
 _SECONDS = 16  # of each video
@@ -51,8 +53,8 @@ def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[boo
             yield from label_lines(views, search.find_lines(views), shot_s[start:], video)
 
 
-def print_fit(rows: Sequence[tuple[str, bool, Cues]]) -> None:
-    """Print the weights for rows of maker, label and cues, and how each maker fares with the weights of the others."""
+def print_fit(rows: Sequence[tuple[str, bool, Cues]]) -> dict[str, float]:
+    """Print and return the weights for rows of maker, label and cues. Each maker is judged by a fit to the others."""
     makers, laid, cues = map(np.array, zip(*rows, strict=True))
     counts = Counter(row[:2] for row in rows)
     shares = np.array([1 / (10 + counts[row[:2]]) for row in rows])  # so that no maker prevails
@@ -69,11 +71,12 @@ def print_fit(rows: Sequence[tuple[str, bool, Cues]]) -> None:
     unseen = np.zeros(len(rows))
     for maker in set(makers):
         unseen[makers == maker] = expit(inputs[makers == maker] @ fit(shares * (makers != maker)))
-    bias, *weights = fit(shares).round(2).tolist()
-    print(f"_BIAS = {bias}\n_WEIGHTS = {Cues(*weights)}\n{len(rows)} lines of {len(set(makers))} makers")
+    fitted = dict(zip(("bias", *Cues._fields), fit(shares).round(2).tolist(), strict=True))
+    print(f"{fitted}\n{len(rows)} lines of {len(set(makers))} makers")
     for limit in (SURE, POSSIBLE):
         found, wrong = (np.average(unseen >= limit, weights=shares * kind) for kind in (laid, ~laid))
         print(f"chance of {limit} or more: {found:.2f} of the overlays, {wrong:.2f} of the other lines")
+    return fitted
 
 
 def main() -> None:
@@ -81,6 +84,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--labels", type=Path, default=OURS)
+    parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
+    add_source_option(parser)
     given = parser.parse_args()
     config = CurationConfig.model_validate({"overlays": {"find": True, "thorough": True}})
     tools = FaceTools.load(model_path("face_landmarker", "census"), config)
@@ -94,7 +99,12 @@ def main() -> None:
     ]
     if len({laid for _, laid, _ in rows}) < 2:
         parser.error(f"{given.folder} needs labelled videos with text in overlays, and with other text")
-    print_fit(rows)
+    text = json.dumps(print_fit(rows)) + "\n"
+    if given.write:
+        files = [paths[video.sha256] for _, video in videos if video.sha256 in paths]
+        files += sorted(given.labels.glob("*.yaml"))
+        networks = census_weights(config) | _overlay_weights(config)
+        store_version("laid_text", lambda path: path.write_text(text), files, given.sources, networks)
 
 
 if __name__ == "__main__":

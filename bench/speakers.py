@@ -203,7 +203,7 @@ def score(mixture: Mixture, seen: Sequence[Lips], finder: SpeechFinder) -> Count
     counts: Counter[str] = Counter()
     both = mixture.floor.all(axis=0)
     for own, other in ((0, 1), (1, 0)):
-        turns = Turns(mixture.lips[own], seen[other : other + 1], mixture.read, 0, LENGTH_S, finder)
+        turns = Turns(mixture.lips[own], seen[other : other + 1], mixture.read, 0, LENGTH_S, finder, LipSync.read())
         for start_s in range(LENGTH_S - WINDOW_S + 1):
             frames = slice(start_s * FPS, (start_s + WINDOW_S) * FPS)
             found = judged(turns.between(start_s, start_s + WINDOW_S))

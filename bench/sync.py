@@ -1,6 +1,6 @@
 """How well audio offsets and other voices are detected on unseen people, and what it costs.
 
-    python -m bench.sync --videos *.mp4 [--fit FILE]
+    python -m bench.sync --videos *.mp4 [--fit FILE] [--write]
 
 Each video should show a different person talking, in one shot. Each is left out of the fit in turn. Windows of 4, 8 and
 16 s with speech at least half of the time are compared with their own audio, shifted by -400 to +400 ms in steps of 100,
@@ -9,8 +9,7 @@ always in sync. A window is judged if ``sync_gain`` is at least 0.2. A delay is 
 same in an unshifted video is a false alarm.
 
 ``--fit`` also writes the fit to all videos, for `sound.sync_fit`, as `faceloom calibrate --sync` does from a dataset.
-
-``curation/_audio/lip_sync.json`` lists the videos and licences of the built-in fit.
+``--write`` stores it as a new version of the weights ``lip_sync``.
 """
 
 import argparse
@@ -22,6 +21,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
+from bench.refitting import add_source_option, store_version
 from faceloom.curation._analyse.census import census_times, take_census
 from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._analyse.track import follow
@@ -34,6 +34,7 @@ from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.sound import SOUND_RATE
+from faceloom.curation.model_files import census_weights
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.weights.models import model_path
 
@@ -72,6 +73,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--videos", nargs="+", type=Path, required=True)
     parser.add_argument("--fit", type=Path, help="file to write the fit to all videos to")
+    parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
+    add_source_option(parser)
     args = parser.parse_args()
     cv2.setNumThreads(1)
 
@@ -89,9 +92,13 @@ def main() -> None:
     print(f"{'other sound: AUC':>18}{'caught at 5 % loss':>20}")
     for length_s in LENGTHS_S:
         print_row(videos, fits, length_s)
+    made_from = [{"video": v.name, "speech_s": round(t.speech_s, 1)} for v, t in zip(videos, talks, strict=True)]
+    text = fit(talks).to_json(made_from)
     if args.fit:
-        made_from = [{"video": v.name, "speech_s": round(t.speech_s, 1)} for v, t in zip(videos, talks, strict=True)]
-        args.fit.write_text(fit(talks).to_json(made_from), "utf-8")
+        args.fit.write_text(text, "utf-8")
+    if args.write:
+        networks = [*census_weights(CurationConfig()), SPEECH_FILE]
+        store_version("lip_sync", lambda path: path.write_text(text), args.videos, args.sources, networks)
 
 
 def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:

@@ -43,6 +43,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.backend import LandmarksConfig
 from faceloom.runtime.workers import PoolConfig
 from faceloom.storage.transfers import StorageConfig
+from faceloom.weights._own import WeightsConfig
 
 
 class ClipPoolConfig(PoolConfig):
@@ -160,6 +161,7 @@ class CurationConfig(Section):
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
     listing: ListingConfig = Field(ListingConfig(), exclude_if=lambda listing: listing == ListingConfig())
     beside: BesideConfig = Field(BesideConfig(), exclude_if=lambda beside: beside == BesideConfig())
+    weights: WeightsConfig = Field(WeightsConfig(), exclude_if=lambda weights: weights == WeightsConfig())
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()
     face: FaceConfig = FaceConfig()
@@ -186,7 +188,7 @@ class CurationConfig(Section):
 
 def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
     """The measures whose columns every ledger has, by their section, in the order of their rules."""
-    return {"sound": config.sound, "occlusion": config.occlusion, "text": config.text}
+    return {"sound": config.sound._with_versions(config.weights), "occlusion": config.occlusion, "text": config.text}
 
 
 def own_measures(config: CurationConfig) -> tuple[Own, ...]:
@@ -238,7 +240,7 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     own = {each.declaration.name: each for each in config._own if each.code is not None}
     settings = {name: config.measures[name] for name in own}
     for name, measure in added_measures({k: v for k, v in config.measures.items() if k not in own}, given).items():
-        own[name], settings[name] = Own.of(measure), values(measure)
+        own[name], settings[name] = Own.of(measure._with_versions(config.weights)), values(measure)
     return _with_own(config, dict(sorted(settings.items())), [own[name] for name in sorted(own)])
 
 
@@ -266,7 +268,22 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
             raise UserError(f"measures.{declared.name}: only a new run can leave it out; here, loosen its limits")
         for setting, kind in declared.thresholds.items():
             _check_threshold(declared.key(setting), given.get(declared.key(setting), "nothing"), kind)
-    return _with_own(now, now.measures, was._own)
+    return _with_own(_keep_weights(now, was.weights), now.measures, was._own)
+
+
+def _keep_weights(config: CurationConfig, begun: WeightsConfig) -> CurationConfig:
+    """``config`` with the versions that a dataset was ``begun`` with, except for those that the user has set."""
+    weights = begun.model_copy(update={name: getattr(config.weights, name) for name in config.weights.model_fields_set})
+    if weights == config.weights:
+        return config
+    kept = config.model_copy(update={"weights": weights})
+    kept._own = tuple(own.with_versions(weights) for own in config._own)
+    return kept
+
+
+def _read_weights(tree: Mapping[str, Any]) -> WeightsConfig:
+    """The versions in a recorded configuration. Raises like :func:`recorded_config`."""
+    return recorded_config({"weights": tree.get("weights", {})}).weights
 
 
 def _check_threshold(key: str, value: Any, kind: Mapping[str, Any]) -> None:
@@ -318,7 +335,7 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     """``config`` for going on with the dataset whose record has the configuration ``tree``.
 
     Where the dataset was begun with a default of an earlier release, this default still applies, unless the user has set the
-    setting.
+    setting. The same holds for the versions of weights.
     """
     sections: dict[str, Section] = {}
     for path, released in RELEASED_DEFAULTS.items():
@@ -326,14 +343,14 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
         section = sections.get(name, getattr(config, name))
         if key not in section.model_fields_set and tree.get(name, {}).get(key, released) == released:
             sections[name] = section.model_copy(update={key: released})
-    config = config.model_copy(update=sections)
+    config = _keep_weights(config.model_copy(update=sections), _read_weights(tree))
     return _restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
 
 
 def _restore_recipe(config: CurationConfig, begun: CurationConfig) -> CurationConfig:
     """``config`` without the changes to the packaged config ``build`` since a dataset was ``begun`` with it."""
     recipe, sections = _packaged_settings("build", CurationConfig.part), {}
-    for name in recipe.keys() - {"run", "measures"}:
+    for name in recipe.keys() - {"run", "measures", "weights"}:
         now, was = getattr(config, name), getattr(begun, name)
         unset = [key for key in recipe[name].keys() - now.model_fields_set if getattr(now, key) == recipe[name][key]]
         if kept := {key: getattr(was, key) for key in unset if getattr(was, key) != getattr(now, key)}:

@@ -31,6 +31,7 @@ from faceloom.curation.config import (
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
+    _read_weights,
     _served,
     as_begun,
     built_in,
@@ -668,6 +669,10 @@ def _continued(before: DatasetRecord, now: DatasetRecord, added: Additions | Non
 
 
 def _refuse_other_run(before: DatasetRecord, now: DatasetRecord, out: Path) -> None:
+    if refits := differences(dict(_read_weights(before.config)), dict(_read_weights(now.config)), "weights"):
+        raise UserError(
+            f"{out} was begun with other weights ({', '.join(refits)}); leave these settings out, or choose another --out"
+        )
     was, given = (record.config.get(DECLARATIONS, {}) for record in (before, now))
     for name in sorted(was.keys() | given.keys()):
         if name not in was or name not in given:

@@ -5,7 +5,8 @@ refuses to do so if a revision differs. So raise a revision if, and only if, the
 first revision is ``"0.1.0"``, the release that began to count; the next one is ``"2"``. ``tests/released`` fails if you
 forget it.
 
-Encoders of face tokens and codecs have revisions of their own: ``version`` in their fingerprints.
+Encoders of face tokens and codecs have revisions of their own: ``version`` in their fingerprints. Faceloom's own
+weights need none: a refit is a new version beside the old one (``faceloom/weights/_own.py``).
 
 **A new setting** whose default means what was done before must not keep unfinished work from being resumed. Declare it so
 that it is recorded only if it has another value::

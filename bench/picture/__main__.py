@@ -1,8 +1,8 @@
-"""The measure ``picture`` and ``sharpness`` across skin tones: python -m bench.picture FOLDER... [--fit FILE].
+"""The measure ``picture`` and ``sharpness`` across skin tones: python -m bench.picture FOLDER... [--fit].
 
 The folders hold sharp JPEG portraits whose faces are about 500 px high. Each is scaled to a face of 240 px, and degraded.
 Cells give the median and the share that the default limit rejects: for the darkest sixth by their cheeks / the lightest half.
-With --fit, the network is fitted to the portraits instead, and written to FILE.
+With --fit, the network is fitted to the portraits instead, and stored as a new version.
 
 x264 changes a larger share of a dark face, so compression is weighted by the face's brightness, from 0.88 to 1.05. That
 weight was chosen on the neutral photos of the London Set; the recorded figure for usable footage is without it.
@@ -24,6 +24,7 @@ from safetensors.numpy import save_file
 
 from bench.picture.examples import compress, make_examples
 from bench.picture.fitting import fit
+from bench.refitting import add_source_option, choose_newest, store_version
 from faceloom.curation._networks.picture_network import normalise
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.quality import QualityConfig, face_sharpness
@@ -61,7 +62,7 @@ def _read(path: Path, reader: FaceReader) -> _Portrait:
 
 def _compare_tones(portraits: list[_Portrait]) -> None:
     picture, portraits = (
-        Picture(),
+        Picture()._with_versions(choose_newest()),
         sorted(portraits, key=lambda each: each[0].T[*each[1][_CHEEKS].T.astype(int)].mean()),
     )
     weights, groups = picture.load("cpu"), (portraits[: len(portraits) // 6], portraits[len(portraits) // 2 :])
@@ -97,16 +98,19 @@ def main() -> None:
     """Print the table, or fit."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folders", nargs="+", type=Path, metavar="FOLDER")
-    parser.add_argument("--fit", type=Path, metavar="FILE")
+    parser.add_argument("--fit", action="store_true")
+    add_source_option(parser)
     given = parser.parse_args()
+    files = [path for folder in given.folders for path in sorted(folder.glob("[!.]*.jpg"))]
     with FaceReader("mediapipe", "bench.picture") as reader:
-        portraits = [_read(path, reader) for folder in given.folders for path in sorted(folder.glob("[!.]*.jpg"))]
-    if given.fit is None:
+        portraits = [_read(path, reader) for path in files]
+    if not given.fit:
         _compare_tones(portraits)
         return
     rng = np.random.default_rng(0)
     patches, targets = zip(*(each for one in portraits * _ROUNDS for each in make_examples(*one, rng)), strict=True)
-    save_file(fit(np.array([*map(normalise, patches)], np.float16), np.array(targets, np.float32)), given.fit)
+    fitted = fit(np.array([*map(normalise, patches)], np.float16), np.array(targets, np.float32))
+    store_version("picture", lambda path: save_file(fitted, path), files, given.sources, ["face_landmarker"])
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.neighbours import Neighbour
 from faceloom.curation._vision.changes import Changes
-from faceloom.curation._vision.edits import EditConfig, find_edits
+from faceloom.curation._vision.edits import find_edits
 from faceloom.curation._vision.grading import looks_ungraded
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation._vision.passers import find_passers
@@ -63,15 +63,17 @@ class FollowedClip:
         return stretches(self.track.record.found & self.clear, self.track.starts | edges, max_gap)
 
 
-def split_at_edits(clip: FollowedClip, config: EditConfig, steps: Steps | None = None) -> FollowedClip:
+def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: Steps | None = None) -> FollowedClip:
     """``clip`` with a new shot after each jump cut, and in each frame of a flash or transition, if they are searched for."""
-    if clip.changes is None or not config.find:
+    if clip.changes is None or not config.edits.find:
         return clip
     track, times_s, faces = clip.track, clip.sampling.times_s, clip._per_frame.boxes
     if steps is None:
-        found = find_edits(clip.changes, times_s, faces, clip.census.content, config)
+        found = find_edits(clip.changes, times_s, faces, clip.census.content, config.edits)
     else:
-        found = Recheck(clip.changes, steps, clip.census.content).find_edits(times_s, faces, config)
+        found = Recheck(clip.changes, steps, clip.census.content, config.weights).find_edits(
+            times_s, faces, config.edits
+        )
     new = sum(not track.starts[start:stop].any() for start, stop in runs_of(found))
     return replace(clip, track=replace(track, starts=track.starts | found, cuts=track.cuts + new))
 

@@ -207,7 +207,8 @@ class Footage:
         if not self._config.overlays.find or (changes := self.changes) is None:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
-        thorough = ["thorough", 3] if self._config.overlays.thorough else []  # with the revision of that search
+        refits = self._config.weights.hash_refits("laid_text")
+        thorough = ["thorough", 3, *refits] if self._config.overlays.thorough else []  # 3: the revision of that search
 
         def find() -> Overlays:
             assert self._tools is not None
@@ -273,7 +274,7 @@ class Footage:
         """The ``cuts``, as frames of ``sampling``, that ``edits.recheck`` finds to be none."""
         if not cuts or self.steps is None or self.changes is None:
             return set()
-        recheck = Recheck(self.changes, self.steps, panel or (0, 0, *self._size))
+        recheck = Recheck(self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights)
         with self._clock.step("shots"):
             return {at for at in cuts if not recheck.confirms_cut(sampling.times_s[at - 1], sampling.times_s[at])}
 

@@ -333,7 +333,7 @@ class Analyst:
     def _split(self, followed: FollowedClip) -> FollowedClip:
         """``followed`` with the changes of every frame, and split at the edits that they show."""
         followed = replace(followed, changes=self.footage.changes)
-        return followed if self.clip.single_shot else split_at_edits(followed, self.config.edits, self.footage.steps)
+        return followed if self.clip.single_shot else split_at_edits(followed, self.config, self.footage.steps)
 
     def _lane(
         self,

@@ -62,7 +62,7 @@ class FaceTools:
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
         files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
         if files and config.overlays.thorough:
-            loaded["_overlays"] = OverlaySearch(*files)
+            loaded["_overlays"] = OverlaySearch(*files, weights=config.weights)
         elif files:
             loaded["_lettering"] = LineFinder(files[0], "overlays.find")
         if _embeds(config):

@@ -4,7 +4,6 @@ A :class:`LipSync` maps the movement of the lips and the spectrum of the sound t
 a person speaks. :mod:`faceloom.curation._audio.sync_fit` finds these maps.
 """
 
-import importlib.resources
 import json
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +14,7 @@ import numpy as np
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.weights._own import locate_weights
 
 STEPS_PER_S = 50
 """How often lips and sound are compared."""
@@ -59,9 +59,9 @@ class LipSync:
     correlations: np.ndarray
 
     @classmethod
-    def read(cls, file: str | None = None) -> "LipSync":
-        """The fit in ``file``, or that of Faceloom. Raises :class:`UserError` if ``file`` is no such fit."""
-        where = Path(file) if file else importlib.resources.files("faceloom.curation._audio") / "lip_sync.json"
+    def read(cls, file: str | None = None, version: int = 1) -> "LipSync":
+        """The fit in ``file``, or that ``version`` of Faceloom's own. Raises :class:`UserError` if ``file`` is no fit."""
+        where = Path(file) if file else locate_weights("lip_sync", version)
         try:
             fitted = json.loads(where.read_text("utf-8"))
             lips, sound, correlations = (

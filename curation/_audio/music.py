@@ -11,16 +11,14 @@ import numpy as np
 
 from faceloom.curation._audio.acoustics import compute_spectra
 
-WEIGHTS = Path(__file__).with_name("music.npz")
-
 _FRAME = 2048  # a step is 64 ms, and a bin 7.8 Hz
 _EDGES = np.array([4, 12, 32, 64, 128, 256, 512])  # of the bands, in bins
 _FLOOR = 10 ** (-60 / 20)  # of the mean amplitude; fainter sounds do not count
 
 
-def read_weights() -> dict[str, np.ndarray]:
+def read_weights(file: Path) -> dict[str, np.ndarray]:
     """The matrices of the layers ``frame``, ``clip`` and ``score``. The last row of each is its bias."""
-    with np.load(WEIGHTS, allow_pickle=False) as stored:
+    with np.load(file, allow_pickle=False) as stored:
         return {name: stored[name].astype(np.float32) for name in stored}
 
 

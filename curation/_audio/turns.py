@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
+from faceloom.curation._audio.lip_sync import LipSync
 from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation._audio.speech import SpeechFinder
 from faceloom.curation._audio.voices import MOMENT_S, Lips, Voices, voices
@@ -27,9 +28,10 @@ class Turns:
         start_s: float,
         stop_s: float,
         finder: SpeechFinder,
+        fit: LipSync,
     ) -> None:
         self._own, self._others, self._read, self._finder = own, others, read, finder
-        self._start_s, self._stop_s = start_s, stop_s
+        self._start_s, self._stop_s, self._fit = start_s, stop_s, fit
         self._moments = max(1, round((stop_s - start_s) / MOMENT_S))
         self._pieces: dict[int, np.ndarray | None] = {}
 
@@ -77,7 +79,7 @@ class Turns:
         sound = self._read(start_s, (end - begin) * MOMENT_S)
         if sound is None:
             return None
-        found = voices(self._own, self._others, sound[0], self._finder.probabilities([sound]), start_s)
+        found = voices(self._own, self._others, sound[0], self._finder.probabilities([sound]), start_s, self._fit)
         return np.stack(found)[:, first - begin :][:, :_PIECE]
 
 

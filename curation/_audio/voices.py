@@ -8,7 +8,7 @@ and a moment borrows evidence from its neighbours only until the turn changes.
 import itertools
 import math
 from collections.abc import Sequence
-from functools import cache, reduce
+from functools import reduce
 from typing import NamedTuple
 
 import numpy as np
@@ -76,14 +76,16 @@ class Voices(NamedTuple):
     """The person speaks, and so does another one in the picture."""
 
 
-def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: np.ndarray, start_s: float) -> Voices:
+def voices(
+    own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: np.ndarray, start_s: float, fit: LipSync
+) -> Voices:
     """The moments of ``sound[N]``, which is at 16 kHz and begins at ``start_s``. ``probabilities`` are those of speech."""
-    heard = _levelled(sound_features(sound) @ _fit().sound)
+    heard = _levelled(sound_features(sound) @ fit.sound)
     steps = len(heard)
     speech = _moments(speech_in_steps(probabilities, steps))
-    seen = [_evidence(lips, heard, start_s) for lips in others if not _same_person(own, lips, start_s, steps)]
+    seen = [_evidence(lips, heard, start_s, fit) for lips in others if not _same_person(own, lips, start_s, steps)]
     talkative = sorted(seen, key=lambda each: -np.maximum(each[0], 0) @ speech)[:_MOST_OTHERS]
-    motion, matches = map(np.stack, zip(_evidence(own, heard, start_s), *talkative, strict=True))
+    motion, matches = map(np.stack, zip(_evidence(own, heard, start_s, fit), *talkative, strict=True))
     match = matches[np.arange(len(matches)), _delays(motion, matches)]
 
     states, likely = _posterior(motion, match, speech)
@@ -94,11 +96,6 @@ def voices(own: Lips, others: Sequence[Lips], sound: np.ndarray, probabilities: 
     overlap = (likely @ (moving[:, 0] & moving[:, 1:].any(axis=1)) > 0.5) & (likely @ (mine & theirs) > _DOUBT)
     listening = (likely @ (~mine & (theirs | ~moving[:, 0])) > 0.5) & ~overlap
     return Voices(spoken, motion[0] > 0, spoken & (likely @ mine > 0.5), spoken & listening, spoken & overlap)
-
-
-@cache
-def _fit() -> LipSync:
-    return LipSync.read()
 
 
 def _same_person(one: Lips, other: Lips, start_s: float, steps: int) -> bool:
@@ -118,7 +115,7 @@ def _same_person(one: Lips, other: Lips, start_s: float, steps: int) -> bool:
     return bool(shared > _ALIKE * np.linalg.norm(quick[0]) * np.linalg.norm(quick[1]))
 
 
-def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray, np.ndarray]:
+def _evidence(lips: Lips, heard: np.ndarray, start_s: float, fit: LipSync) -> tuple[np.ndarray, np.ndarray]:
     """For each moment, the evidence ``[N]`` that the lips move as in talk, and their match at each delay, ``[D, N]``."""
     steps = len(heard)
     at_s = start_s + np.arange(steps) / STEPS_PER_S
@@ -131,8 +128,8 @@ def _evidence(lips: Lips, heard: np.ndarray, start_s: float) -> tuple[np.ndarray
     known = np.searchsorted(times_s, at_s + _GAP_S) > np.searchsorted(times_s, at_s - _GAP_S)
     motion = np.where(known, _motion(np.interp(at_s, times_s, shape[:, 0]), lips.face_px), _MOST_MOTION[0])
 
-    r = _fit().correlations
-    moved = _levelled(lip_features(shape, times_s, start_s, steps) @ _fit().lips) * known[:, None] * (r / (1 - r**2))
+    r = fit.correlations
+    moved = _levelled(lip_features(shape, times_s, start_s, steps) @ fit.lips) * known[:, None] * (r / (1 - r**2))
     moved = np.pad(moved, ((MOST_STEPS, MOST_STEPS), (0, 0)))
     matches = [(moved[first : first + steps] * heard).sum(axis=1) for first in range(2 * MOST_STEPS + 1)]
     return _moments(motion), _moments(np.stack(matches))

@@ -1,14 +1,12 @@
 """A small network that sees how much detail a face has, and what compression did to it. ``bench.picture`` fits it."""
 
 from collections.abc import Mapping
-from pathlib import Path
 
 import cv2
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 from PIL import Image
 
-WEIGHTS = Path(__file__).with_suffix(".safetensors")
 STRIDES = 2, 2, 2, 1
 SIDE = 112
 COARSE_PX, FINE_PX = 160, 400

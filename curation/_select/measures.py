@@ -17,6 +17,7 @@ from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure._loading.own import Ready
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Shot, SourceWindow
+from faceloom.weights._own import WeightsConfig, list_used_by
 
 _NOSE = 1
 _SAME_FACE = 0.05  # distance of two noses, as a share of the frame
@@ -229,7 +230,8 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
                 measure.name,
                 measure.revision,
                 measuring,
-                _weights(type(measure), measure.model_dump_json()),
+                _weights(type(measure), measure.model_dump_json(), config.weights),
+                *config.weights.hash_refits(*list_used_by(measure.name)),  # turns use them even with a user's fit
             ]
             decides = any(_can_fail(limit, settings[limit.setting], measure.statistics) for limit in measure.limits)
             yield _Kind(measure.name, identity, has_limits=True, decides=decides, is_ours=True)
@@ -237,6 +239,8 @@ def _kinds(config: CurationConfig) -> Iterator[_Kind]:
         given: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
         measuring = {name: value for name, value in given.items() if name not in declared.thresholds}
         identity = [declared.name, declared.revision, measuring, declared.code, declared.weights]
+        if not declared.code:  # what-if asks for other versions under the dataset's declarations
+            identity += config.weights.hash_refits(*list_used_by(declared.name))
         decides = any(_can_fail(limit, given.get(limit.setting), declared.statistics) for limit in declared.limits)
         yield _Kind(declared.name, identity, bool(declared.limits), decides, is_ours=not declared.code)
 
@@ -247,8 +251,8 @@ def _can_fail(limit: Limit, threshold: float | None, statistics: Mapping[str, tu
 
 
 @cache
-def _weights(kind: type[Measure], settings: str) -> list[str]:
-    return kind.model_validate_json(settings).weight_hashes()
+def _weights(kind: type[Measure], settings: str, versions: WeightsConfig) -> list[str]:
+    return kind.model_validate_json(settings)._with_versions(versions).weight_hashes()
 
 
 def _how_heard(shot: Shot) -> list[object]:

@@ -77,12 +77,15 @@ class Checker:
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
         used = [
-            kind(**config.measures[kind.name]) for kind in (Picture, Cover, Company) if kind.name in config.measures
+            kind(**config.measures[kind.name])._with_versions(config.weights)
+            for kind in (Picture, Cover, Company)
+            if kind.name in config.measures
         ]
         files = _overlay_weights(config) if config.overlays.thorough else {}
         bring_to_node(files | {model: f"measures.{each.name}" for each in used for model in each.models})
         self._measures: dict[str, Any] = {each.name: each.using(each.load("cpu")) for each in used}
-        self._search = OverlaySearch(*(model_path(*each) for each in files.items())) if files else None
+        paths = [model_path(*each) for each in files.items()]
+        self._search = OverlaySearch(*paths, weights=config.weights) if files else None
 
     def find_room(
         self,

@@ -12,7 +12,6 @@ import numpy as np
 import scipy
 
 DINO_FILE = "dinov2-small"
-FIT_FILE = Path(__file__).with_suffix(".json")
 PARTS = {"mouth": [61, 291, 0, 17, 13, 14, 40, 270, 91, 321], "eyes": [33, 133, 468, 263, 362, 473]}
 """The landmarks that are judged."""
 
@@ -21,13 +20,13 @@ _SHOWN, _CENTRE = 0.95, (0.5, 0.44)  # of the face's box: less of the forehead, 
 
 
 class CoverFinder:
-    """The network in ``file``, with the weights of :data:`FIT_FILE`."""
+    """The network in ``file``, with the weights in ``fitted``."""
 
-    def __init__(self, file: Path) -> None:
+    def __init__(self, file: Path, fitted: Path) -> None:
         from faceloom.curation._networks.dino import Dino  # settings are read without LiteRT
 
         self._network = Dino(file, (_SIDE_PX, _SIDE_PX), _BLOCKS)
-        self._fit = {part: np.array(weights) for part, weights in json.loads(FIT_FILE.read_bytes()).items()}
+        self._fit = {part: np.array(weights) for part, weights in json.loads(fitted.read_bytes()).items()}
 
     def estimate(self, picture: np.ndarray, points: np.ndarray) -> dict[str, float]:
         """The hidden share of each of :data:`PARTS`. ``picture`` is uint8 RGB ``[H, W, 3]``, ``points[478, 2]`` are in px."""

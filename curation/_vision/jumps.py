@@ -11,8 +11,6 @@ from faceloom.curation._vision.edits import _BODY, _near, excess
 from faceloom.curation._vision.steps import CHANGE, DETAIL, FLOW, REST, Steps
 from faceloom.landmarks.landmarker import Box
 
-WEIGHTS = Path(__file__).with_suffix(".json")
-"""``python -m bench.jump_cuts`` fits them."""
 LEAST_ODDS = -1.0  # their logarithm; a missed cut spoils a clip, and a false one only costs time
 _AT_END = 4.0  # so much more at the ends, where one side is missing and ordinary motion looks sudden
 _AT_KEY = 2.0  # and at a key frame, where a thin stream catches up with what it left out
@@ -20,13 +18,16 @@ _FACE = np.array([0, -0.1, 0, -0.1])  # captions often touch the chin
 _LEAST_DETAIL = 1.5  # levels; the flow of a plainer cell is a guess
 
 
-def rate_jumps(changes: Changes, steps: Steps, faces: np.ndarray) -> np.ndarray:
-    """The log odds ``[N]`` that a frame follows a jump cut. The arguments are as for :func:`describe_suspects`."""
+def rate_jumps(changes: Changes, steps: Steps, faces: np.ndarray, fitted: Path) -> np.ndarray:
+    """The log odds ``[N]`` that a frame follows a jump cut, by the weights that ``bench.jump_cuts`` has ``fitted``.
+
+    The other arguments are as for :func:`describe_suspects`.
+    """
     odds = np.full(len(faces), -np.inf)
     for at, features in describe_suspects(changes, steps, faces).items():
         missing = max(0, 1 - min(at - 1, len(faces) - 1 - at) / _near(changes))
         is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[at])]
-        odds[at] = weigh(features, _load_weights()) - _AT_END * missing - _AT_KEY * is_key
+        odds[at] = weigh(features, _load_weights(fitted)) - _AT_END * missing - _AT_KEY * is_key
     return odds
 
 
@@ -91,5 +92,5 @@ def _describe(
 
 
 @cache
-def _load_weights() -> list[np.ndarray]:
-    return [np.array(each) for each in json.loads(WEIGHTS.read_text())]
+def _load_weights(file: Path) -> list[np.ndarray]:
+    return [np.array(each) for each in json.loads(file.read_text())]

@@ -1,6 +1,6 @@
 """Tells text that an editor has laid over the picture from signs, print on clothes and patterns, by a logistic model."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -31,20 +31,6 @@ class Cues(NamedTuple):
     gone: float
 
 
-# From `python -m bench.overlay_weights`. Fit them again after any change to `measure_cues`.
-_BIAS = -5.74
-_WEIGHTS = Cues(
-    long=1.89,
-    bright=4.08,
-    centred=2.01,
-    outward=0.06,
-    on_person=1.16,
-    pinned=1.91,
-    floating=1.05,
-    moved=-3.67,
-    gone=0.85,
-)
-
 _STEPS = (-8, -3, -1, 1, 3, 8)  # to the views that a line is compared with
 _REACH_PX = 24  # small px
 _FOUND = 0.7  # correlation
@@ -54,13 +40,17 @@ _ZOOM = 5  # times the least change of the picture
 _RIM = 0.7  # how far outward a logo or a name tag is
 
 
-def find_laid_text(views: Views, lines: Sequence[Sequence[Line]]) -> Iterator[Mark]:
-    """The possible overlays among the ``lines`` of each view."""
+def find_laid_text(views: Views, lines: Sequence[Sequence[Line]], fitted: Mapping[str, float]) -> Iterator[Mark]:
+    """The possible overlays among the ``lines`` of each view.
+
+    ``fitted`` has the ``bias`` and the weight of each cue, from ``python -m bench.overlay_weights``.
+    """
+    weights = [fitted[cue] for cue in Cues._fields]
     for group in _group_by_place(lines):
         # The median, because print on a shirt may keep its place for a moment.
         judged = group[:: -(-len(group) // _JUDGED)]
         cues = np.array([measure_cues(views, *each) for each in judged])
-        chance = float(1 / (1 + np.exp(-_BIAS - np.median(cues @ _WEIGHTS))))
+        chance = float(1 / (1 + np.exp(-fitted["bias"] - np.median(cues @ weights))))
         if chance < POSSIBLE:
             continue
         (at, line), usual = group[len(group) // 2], Cues(*np.median(cues, axis=0))

@@ -1,5 +1,6 @@
 """The thorough search for overlays: text, graphics and strips in two views a second."""
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, pairwise
 from pathlib import Path
@@ -18,6 +19,7 @@ from faceloom.curation._vision.timed_boxes import TimedBox, around, during
 from faceloom.curation._vision.views import LIKELY, SURE, Mark, Views, scale_box, shrink_to
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.litert import load
+from faceloom.weights._own import WeightsConfig
 
 _APART_S = 0.5
 _MOST_VIEWS = 24  # in memory at once
@@ -36,7 +38,8 @@ def choose_views(times_s: np.ndarray) -> list[int]:
 class OverlaySearch:
     """The networks for text and for people, from their files."""
 
-    def __init__(self, detector: Path, segmentation: Path) -> None:
+    def __init__(self, detector: Path, segmentation: Path, *, weights: WeightsConfig) -> None:
+        self._fitted = json.loads(weights.locate("laid_text").read_bytes())
         self._finder = LineFinder(detector, "overlays.find", quick=True)
         self._people = load(segmentation.read_bytes())
 
@@ -48,9 +51,8 @@ class OverlaySearch:
         for start, scale, views in self.view(frames, faces):
             short, ends_s = min(views.greys[0].shape), (bounds_s[start], bounds_s[start + len(views.greys) + 1])
             zones = []
-            for mark in _join(
-                [*find_laid_text(views, self.find_lines(views)), *find_graphics(views), *find_new_colours(views)]
-            ):
+            text = find_laid_text(views, self.find_lines(views), self._fitted)
+            for mark in _join([*text, *find_graphics(views), *find_new_colours(views)]):
                 span_s = bounds_s[start + mark.first], bounds_s[start + mark.last + 2]
                 box, zone, halo = (scale_box(_grow(mark.box, share * short), scale) for share in (0, _OUTLINE, _HALO))
                 kind = sure if mark.chance >= SURE else likely if mark.chance >= LIKELY else possible

@@ -13,6 +13,7 @@ from faceloom.curation._vision.repeats import picture_rate
 from faceloom.curation._vision.spans import runs_of
 from faceloom.curation._vision.steps import DETAIL, LIGHT, REST, Steps
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.weights._own import WeightsConfig
 
 _LEAST_CUT = 12.0  # levels
 _MOST_REST = 0.3  # share of the detail
@@ -32,6 +33,7 @@ class Recheck:
     changes: Changes
     steps: Steps
     picture: Region
+    weights: WeightsConfig
 
     def confirms_cut(self, before_s: float, after_s: float) -> bool:
         """Whether there may be a cut between two analysed frames whose colours differ. No face is known yet."""
@@ -52,7 +54,7 @@ class Recheck:
             changes.cell_px, 2
         )
         faces = np.where(np.isin(around.times_s, changes.times_s[1:])[:, None], patch, np.nan)
-        return bool(rate_jumps(around, self.steps, faces).max() > LEAST_ODDS)
+        return bool(rate_jumps(around, self.steps, faces, self.weights.locate("jumps")).max() > LEAST_ODDS)
 
     def find_edits(self, times_s: np.ndarray, faces: np.ndarray, config: EditConfig) -> np.ndarray:
         """As :func:`faceloom.curation._vision.edits.find_edits`."""
@@ -63,7 +65,7 @@ class Recheck:
             near_s = changes.times_s[max(1, start - _near(changes)) : stop + _near(changes)]
             return self.steps.between(near_s[0], near_s[-1])
 
-        odds = rate_jumps(changes, self.steps, faces)
+        odds = rate_jumps(changes, self.steps, faces, self.weights.locate("jumps"))
         found = odds > LEAST_ODDS
         # The first opinion must agree where the model is unsure, and between repeats, where any step looks sudden to it.
         unsure = [

@@ -11,6 +11,7 @@ import numpy as np
 from faceloom.curation._audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.sync_fit import Talk, fit, found_share, speech_in_steps
+from faceloom.curation.config import _read_weights
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.samples import kept_clips
@@ -20,7 +21,7 @@ from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import dequantise
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import write_atomic
-from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.storage.location import AnyPath, location
@@ -80,7 +81,8 @@ def calibrate_sync(
     for fold in range(_FOLDS):
         others = fit([talk for i, talk in enumerate(talks) if i % _FOLDS != fold])
         found.append(found_share(others, talks[fold::_FOLDS]))
-    before = found_share(LipSync.read(), talks)
+    version = _read_weights(DatasetRecord.load(dataset).config).lip_sync
+    before = found_share(LipSync.read(version=version), talks)
     made = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(found)), before)
     made_from = {"dataset": str(dataset), "samples": made.talks, "speech_s": round(speech_s)}
     write_atomic(out, made.fit.to_json(made_from).encode())

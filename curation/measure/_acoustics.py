@@ -4,7 +4,7 @@ import numpy as np
 from pydantic import Field
 
 from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
-from faceloom.curation._audio.music import WEIGHTS, read_weights, score_music
+from faceloom.curation._audio.music import read_weights, score_music
 from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE, Window
@@ -35,11 +35,11 @@ class Acoustics(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hash of the network that finds music."""
-        return [file_sha256(WEIGHTS)]
+        return [file_sha256(self._own_versions.locate("music"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
         """Its weights."""
-        return read_weights()
+        return read_weights(self._own_versions.locate("music"))
 
     def __call__(self, window: Window) -> dict[str, float | None]:
         """With less than a second of sound, all is None."""

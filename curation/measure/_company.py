@@ -1,7 +1,6 @@
 """The measure ``company``: people in the background of a crop, also those who turn their backs."""
 
 from collections.abc import Callable
-from pathlib import Path
 
 import cv2
 import numpy as np
@@ -11,8 +10,6 @@ from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path
 
-FITTED = Path(__file__).with_name("company.npy")
-"""float32 ``[385]``: weights and bias that tell the patches with somebody else. ``python -m bench.company`` fits them."""
 _MODEL = "dinov2-small"
 _SIZE, _BLOCKS = (168, 168), 9
 
@@ -35,11 +32,11 @@ class Company(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the network, and of the fitted weights."""
-        return [*super().weight_hashes(), file_sha256(FITTED)]
+        return [*super().weight_hashes(), file_sha256(self._own_versions.locate("company"))]
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
-        """A function from a frame to its share."""
-        describe, fitted = load_describer(), np.load(FITTED, allow_pickle=False)
+        """A function from a frame to its share. ``python -m bench.company`` fits the weights."""
+        describe, fitted = load_describer(), np.load(self._own_versions.locate("company"), allow_pickle=False)
         return lambda frame: measure_share(describe(frame), fitted)
 
     def __call__(self, window: Window) -> dict[str, float | None]:

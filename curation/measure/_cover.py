@@ -6,7 +6,7 @@ from itertools import pairwise
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation._vision.covers import DINO_FILE, FIT_FILE, CoverFinder
+from faceloom.curation._vision.covers import DINO_FILE, CoverFinder
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path
@@ -31,11 +31,11 @@ class Cover(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the network, and of the fit on top of it."""
-        return [*super().weight_hashes(), file_sha256(FIT_FILE)]
+        return [*super().weight_hashes(), file_sha256(self._own_versions.locate("covers"))]
 
     def load(self, device: str) -> CoverFinder:
         """The network."""
-        return CoverFinder(model_path(DINO_FILE, "measures.cover"))
+        return CoverFinder(model_path(DINO_FILE, "measures.cover"), self._own_versions.locate("covers"))
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Looks at a few frames. Between two that disagree, it searches by halves where the cover begins or ends."""

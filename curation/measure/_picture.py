@@ -8,7 +8,7 @@ import numpy as np
 from pydantic import Field
 from safetensors.numpy import load_file
 
-from faceloom.curation._networks.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH, WEIGHTS, cut_patch, run_network
+from faceloom.curation._networks.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH, cut_patch, run_network
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.enlargement import find_enlargement
 from faceloom.curation.measure.base import Limit, Measure
@@ -77,11 +77,12 @@ class Picture(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hash of the network, which comes with Faceloom."""
-        return [file_sha256(WEIGHTS)]
+        return [file_sha256(self._own_versions.locate("picture"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
         """The network's weights."""
-        return {name: values.astype(np.float32) for name, values in load_file(WEIGHTS).items()}
+        stored = load_file(self._own_versions.locate("picture"))
+        return {name: values.astype(np.float32) for name, values in stored.items()}
 
     def __call__(self, window: Window) -> dict[str, float | None]:
         """Judge five frames of the source. A stored sample is judged as it was stored, and only by its face."""

@@ -44,7 +44,7 @@ class Speaker(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the speech detector, and of what compares lips and audio."""
-        return [*super().weight_hashes(), LipSync.read().fingerprint]
+        return [*super().weight_hashes(), self._read_fit().fingerprint]
 
     def load(self, device: str) -> SpeechFinder:
         """The speech detector."""
@@ -55,8 +55,12 @@ class Speaker(Measure):
         length_s = window.length / window.fps
         if isinstance(window, SourceWindow):
             start_s = float(window.shot.times_s[window.start])
-            return judged(turns_around(window, self.loaded).between(start_s, start_s + length_s))
+            turns = turns_around(window, self.loaded, self._own_versions.lip_sync)
+            return judged(turns.between(start_s, start_s + length_s))
         return judged(self._of_sample(window).between(0.0, length_s)) | {"overlap_s": None}
+
+    def _read_fit(self) -> LipSync:
+        return LipSync.read(version=self._own_versions.lip_sync)
 
     def _of_sample(self, window: Window) -> Turns:
         audio, points = window.audio(), window.landmarks(None)
@@ -67,7 +71,7 @@ class Speaker(Measure):
             first, count = round(start_s * SOUND_RATE), round(duration_s * SOUND_RATE)
             return None if audio is None else np.pad(audio, (0, count))[None, first : first + count]
 
-        return Turns(lips, [], read, 0.0, window.length / window.fps, self.loaded)
+        return Turns(lips, [], read, 0.0, window.length / window.fps, self.loaded, self._read_fit())
 
 
 def judged(found: Voices | None) -> dict[str, Any]:

@@ -5,7 +5,7 @@ import math
 import av
 import numpy as np
 
-from faceloom.curation._audio.lip_sync import lip_shape
+from faceloom.curation._audio.lip_sync import LipSync, lip_shape
 from faceloom.curation._audio.speech import SOUND_RATE, SpeechFinder
 from faceloom.curation._audio.turns import Turns
 from faceloom.curation._audio.voices import Lips
@@ -15,8 +15,8 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.landmarks.geometry import metric_landmarks, pieces
 
 
-def turns_around(window: SourceWindow, finder: SpeechFinder) -> Turns:
-    """The turns in the shot of ``window``. All its windows share them."""
+def turns_around(window: SourceWindow, finder: SpeechFinder, version: int) -> Turns:
+    """The turns in the shot of ``window``, by this ``version`` of the weights ``lip_sync``. All its windows share them."""
     shot, probed = window.shot, window.shot.probed
 
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
@@ -27,7 +27,8 @@ def turns_around(window: SourceWindow, finder: SpeechFinder) -> Turns:
 
     if "_turns" not in shot.memo:
         span = float(shot.times_s[0]), float(shot.times_s[-1]) + 1 / shot.fps
-        shot.memo["_turns"] = Turns(lips_of(shot), [*map(lips_of, window.others)], read, *span, finder)
+        fit = LipSync.read(version=version)
+        shot.memo["_turns"] = Turns(lips_of(shot), [*map(lips_of, window.others)], read, *span, finder, fit)
     turns: Turns = shot.memo["_turns"]
     return turns
 

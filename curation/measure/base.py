@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 from pydantic import BaseModel
 
 from faceloom.config import Section
+from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import file_sha256, sha256_of
 
 if TYPE_CHECKING:
@@ -105,6 +106,18 @@ class Measure(Section):
         ready = self.model_copy()
         vars(ready)["_loaded"] = loaded
         return ready
+
+    @property
+    def _own_versions(self) -> WeightsConfig:
+        """Which of Faceloom's own weights it loads. They are settings of the run, because measures share them."""
+        return vars(self).get("_chosen_versions") or WeightsConfig()
+
+    def _with_versions(self, versions: WeightsConfig) -> Self:
+        if versions == self._own_versions:
+            return self
+        chosen = self.model_copy()
+        vars(chosen)["_chosen_versions"] = versions
+        return chosen
 
     def __setattr__(self, name: str, value: Any) -> None:
         if not name.startswith("_"):

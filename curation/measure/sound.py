@@ -112,7 +112,7 @@ class SoundConfig(Measure):
         """The hashes of the speech detector, and of what compares lips and audio."""
         turns = [f"turns {REVISION}"] if self.own_turns else []
         if not self.syncnet:
-            return [*super().weight_hashes(), LipSync.read(self.sync_fit).fingerprint, *turns]
+            return [*super().weight_hashes(), self._read_fit().fingerprint, *turns]
         from faceloom.curation._audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
@@ -132,8 +132,11 @@ class SoundConfig(Measure):
         if not window.shot.probed.has_audio:
             return unknown
         if self.own_turns:
-            return unknown | _turn_statistics(window, self.loaded)
+            return unknown | _turn_statistics(window, self.loaded, self._own_versions.lip_sync)
         return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
+
+    def _read_fit(self) -> LipSync:
+        return LipSync.read(self.sync_fit, self._own_versions.lip_sync)
 
     @model_validator(mode="before")
     @classmethod
@@ -174,7 +177,7 @@ class SoundTools:
             from faceloom.curation._audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
-        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), LipSync.read(config.sync_fit), syncnet)
+        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config._read_fit(), syncnet)
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
@@ -189,13 +192,13 @@ def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> di
     }
 
 
-def _turn_statistics(window: SourceWindow, tools: SoundTools) -> dict[str, float]:
-    """The same for the person's turn around ``window``.
+def _turn_statistics(window: SourceWindow, tools: SoundTools, version: int) -> dict[str, float]:
+    """The same for the person's turn around ``window``, which this ``version`` of the weights ``lip_sync`` finds.
 
     Only a voice over resting lips, or that of another person in the picture, ends a turn. So dubbing is judged as a whole,
     and not by the stretches that happen to match.
     """
-    shot, turns = window.shot, turns_around(window, tools.speech)
+    shot, turns = window.shot, turns_around(window, tools.speech, version)
     heard, window_s = _heard(shot, tools), _times(shot, window.start, window.start + window.length)
     if heard is None:
         return {}

@@ -16,6 +16,7 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.expressions import Less, minimum, setting, statistic
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.shards.schema import FRAMES, HEIGHT
+from faceloom.weights._own import list_used_by
 
 Kind = Literal["threshold", "measurement", "sample", "nothing"]
 """What a setting affects. ``threshold``: only the rules that read it. ``measurement``: a change makes statistics stale,
@@ -79,8 +80,12 @@ def _own_effects(config: CurationConfig | None) -> Iterator[Effect]:
     """A setting that a limit reads is a threshold. Any other makes all statistics of its measure stale."""
     for declared in declarations(config):
         yield Effect(tuple(map(declared.key, declared.thresholds)), "threshold", _LIMIT)
-        why, stale = f"changes what the measure {declared.name} computes", map(declared.column, declared.statistics)
-        yield Effect((f"measures.{declared.name}",), "measurement", why, frozenset([*stale, *declared.texts]))
+        why = f"changes what the measure {declared.name} computes"
+        stale = frozenset([*map(declared.column, declared.statistics), *declared.texts])
+        yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
+        for name in () if declared.code else list_used_by(declared.name):
+            shared = SoundConfig.statistics if name in list_used_by(SoundConfig.name) else ()
+            yield Effect((f"weights.{name}",), "measurement", why, stale.union(shared))
 
 
 EFFECTS: tuple[Effect, ...] = (
@@ -164,12 +169,14 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("contested_share") > 0,
     ),
     Effect(
-        ("overlays.find", "overlays.thorough"),
+        ("overlays.find", "overlays.thorough", "weights.laid_text"),
         "measurement",
         "decides what a crop leaves out",
         stale=_measured_from("census"),
     ),
-    Effect(("shots", "edits"), "measurement", "decides where a shot ends", stale=_measured_from("track")),
+    Effect(
+        ("shots", "edits", "weights.jumps"), "measurement", "decides where a shot ends", stale=_measured_from("track")
+    ),
     # Not for every clip: faceloom.curation._vision.leap_marks tells for which.
     Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_measured_from("track")),
     Effect(
@@ -196,6 +203,15 @@ EFFECTS: tuple[Effect, ...] = (
         "measurement",
         "decides which audio is heard, and how loud",
         stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db"}),
+    ),
+    Effect(
+        ("weights.lip_sync",),
+        "measurement",
+        "decides how the lips are compared with the audio",
+        frozenset(SoundConfig.statistics),
+    ),
+    Effect(
+        ("weights",), "nothing", "affects no decision, unless the dataset has its measure; then it is a measurement"
     ),
     Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
     Effect(("quality.judge_exports",), "sample", "decides whether an export leaves out clips whose frames repeat"),
@@ -312,7 +328,7 @@ class Change:
 
 def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
     """The effect of the setting ``path``, which may be of a measure added to ``config``. Raises ``LookupError``."""
-    for effect in (*EFFECTS, *_own_effects(config)):
+    for effect in (*_own_effects(config), *EFFECTS):
         if effect.covers(path):
             return effect
     raise LookupError(

@@ -95,9 +95,11 @@ def changed(
 
 def replace_config(recipe: Recipe, config: str) -> Recipe:
     """``recipe`` with ``config`` in place of its overrides. An older analysis still serves, unless that asks for more."""
-    asked = leaves(values(load(CurationConfig, config)))
-    off = [f"{key}=false" for key in _LATER_SEARCHES if not asked[key]]
-    return replace(recipe, config=config, overrides=[each for each in recipe.overrides if each in off])
+    loaded = load(CurationConfig, config)
+    asked = leaves(values(loaded))
+    kept = [f"{key}=false" for key in _LATER_SEARCHES if not asked[key]]
+    kept += [f"weights.{name}=" for name, _ in loaded.weights if name not in loaded.weights.model_fields_set]
+    return replace(recipe, config=config, overrides=[each for each in recipe.overrides if each.startswith(tuple(kept))])
 
 
 def settings_of(recipe: Recipe, was: CurationConfig) -> CurationConfig:

@@ -21,8 +21,6 @@ from faceloom.weights import hub
 _MOST_SAMPLES, _MOST_PARTS = 100, 20
 _LIMIT = 0.25
 """The score above which a face counts as drawn; see bench.drawn."""
-CAPTIONS = Path(__file__).with_name("drawn_captions.npz")
-"""By text, the embeddings of the captions in the paper's SigLIP, times its scale. ``bench.drawn`` writes them."""
 
 
 def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
@@ -37,7 +35,8 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
         return
     try:
         record = DatasetRecord.load_complete(dataset)
-        judged = remember(dataset, "drawn", lambda: _judge(dataset, record, model), record.checksum)
+        embedded = config.weights.locate("drawn_captions")
+        judged = remember(dataset, "drawn", lambda: _judge(dataset, record, model, embedded), record.checksum)
         drawn = [clip_id for clip_id, is_drawn in judged.items() if is_drawn]
     except Exception as error:  # the build is finished, and must say so
         yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
@@ -50,11 +49,11 @@ def drawn_lines(dataset: Path, config: CurationConfig) -> Iterator[str]:
         )
 
 
-def _judge(dataset: Path, record: DatasetRecord, model: str) -> dict[str, bool]:
+def _judge(dataset: Path, record: DatasetRecord, model: str, embedded: Path) -> dict[str, bool]:
     """Whether each of some samples looks drawn, by clip id."""
     if not (samples := _spread(dataset, record)):
         return {}
-    score = _load_scorer(model)
+    score = _load_scorer(model, embedded)
     # A face is drawn throughout its shot, so borrowed tokens will do.
     return {
         each.clip_id: score(StoredWindow(dataset, each, borrows=True)) > _LIMIT
@@ -62,13 +61,16 @@ def _judge(dataset: Path, record: DatasetRecord, model: str) -> dict[str, bool]:
     }
 
 
-def _load_scorer(model: str) -> Callable[[Window], float]:
-    """The score of the measure ``words``. For the paper's model, neither tower is loaded."""
+def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
+    """The score of the measure ``words``. For the paper's model, neither tower is loaded.
+
+    ``embedded`` has that model's embeddings of the captions, by text and times its scale. ``bench.drawn`` writes them.
+    """
     if not (_is_papers(model) and (folder := hub.cached(model))):
         words = _loaded(Words(model=model))
         return lambda window: words(window)["drawn"]
     pool, encoder = PoolingHead(folder), describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
-    with np.load(CAPTIONS, allow_pickle=False) as stored:
+    with np.load(embedded, allow_pickle=False) as stored:
         captions = np.stack([stored[text] for text in (*_DRAWN.text, *_DRAWN.against)])
 
     def score(window: Window) -> float:

@@ -17,7 +17,7 @@ from faceloom.config import _packaged_settings, load, values
 from faceloom.curation._audio.roles import MOST_LISTENING_S, MOST_OVERLAP_S
 from faceloom.curation._clip_lengths import own_frames, window_frames
 from faceloom.curation._framing.export_crop import ExportConfig
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import CurationConfig, _keep_weights, _read_weights, with_measures
 from faceloom.curation.exports._audio_rules import audio_limits, has_limits
 from faceloom.curation.exports._frames import Frames
 from faceloom.curation.exports._shapes import crops_of
@@ -59,7 +59,14 @@ class Recipe:
         Without ``hardware``, flow, devices and pools have the defaults of ``curate``. None of these affects what is selected.
         """
         defaults = self._defaults() if begun is None else begun
-        asked = with_measures(self._loaded(defaults), self.measures)
+
+        def complete(*fitted: Mapping[str, Any]) -> CurationConfig:
+            config = self._loaded(defaults, *fitted)
+            if begun is not None:  # a user's config that extends the packaged one would bring later versions
+                config = _keep_weights(config, _read_weights(begun))
+            return with_measures(config, self.measures)
+
+        asked = complete()
         if hardware is None:
             return asked
         networks: dict[str, Any] = {}
@@ -67,8 +74,8 @@ class Recipe:
             networks = flow_settings(asked, hardware) | face_settings(asked, hardware) | transcript_settings(asked)
         measuring = measure_settings(asked, hardware)
         if measuring or "measures" in networks:  # both change the memory that workers need
-            asked = with_measures(self._loaded(defaults, networks, measuring), self.measures)
-        return with_measures(self._loaded(defaults, networks, measuring, pool_settings(asked, hardware)), self.measures)
+            asked = complete(networks, measuring)
+        return complete(networks, measuring, pool_settings(asked, hardware))
 
     def turns_on(self, section: str, name: str) -> bool:
         """Whether the user's config or overrides turn this setting on, whatever its default is."""

@@ -1,6 +1,6 @@
 """``faceloom models``: which models there are, which of them are on this machine, and how to get the others."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -11,7 +11,7 @@ from faceloom import config
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, ConfigSource, Measures, Overrides
 from faceloom.errors import CheckFailed, UserError
-from faceloom.weights import hub, models
+from faceloom.weights import _own, hub, models
 
 group = typer.Typer(
     name="models",
@@ -28,14 +28,14 @@ ModelNames = Annotated[
 
 @group.command("list", epilog="Example: faceloom models list --json")
 def models_list(as_json: AsJson = False) -> None:
-    """List every model and demo file. --json adds the source, sha256 and path of each."""
+    """List every model and demo file, and Faceloom's own weights. --json adds the source, sha256 and path of each."""
     local = [models.locate(name) for name in models.files()]
     supplied = {row: models.locate_user_file(name) for name, row in models.user_files().items()}
     of_hub = {row: "ready" if hub.is_ready(row) else "from hub" for row in models.hub_models().values()}
     if as_json:
         of_user = [_user_file_as_dict(row, path) for row, path in supplied.items()]
         large = [vars(model) | {"state": ready} for model, ready in of_hub.items()]
-        print_json([_as_dict(state) for state in local] + of_user + large)
+        print_json([_as_dict(state) for state in local] + of_user + large + [*_list_own()])
         return
     table = Table("name", "state", "MB", "licence", "description", box=None, header_style="bold")
     table.columns[0].no_wrap = table.columns[1].no_wrap = True
@@ -53,6 +53,13 @@ def models_list(as_json: AsJson = False) -> None:
         "Files that you supply yourself have no pinned sha256 and are not checked. "
         "--json shows where to get them and where to put them."
     )
+    console.print("\nFaceloom's own weights are installed with it. A dataset keeps the versions that it began with.")
+    for own in _list_own():
+        typer.echo(f"\n{own['name']}, version {own['version']}: {own['note']}")
+        typer.echo(f"  fitted on: {own['fitted_on']}\n  licences of the inputs: {own['input_licences']}")
+        typer.echo(
+            f"  not listed: {own['unlisted']}" if own["unlisted"] else "  --json lists every input with its hash"
+        )
 
 
 @group.command("fetch", epilog="Example: faceloom models fetch --for ltx2 --config cluster")
@@ -141,6 +148,20 @@ def _fetch_for_run(asked: str | None, source: str | None, overrides: Sequence[st
     except UserError as error:
         typer.echo(f"warning: a build may still lack models: {error}", err=True)
     _fetch(files)
+
+
+def _list_own() -> Iterator[dict[str, Any]]:
+    for setting in config.settings_of(_own.WeightsConfig()):
+        for version in _own.list_versions(setting.key):
+            yield {
+                "name": f"weights.{setting.key}",
+                "version": version,
+                "state": "ready",
+                "licence": "Apache-2.0",
+                "note": setting.meaning,
+                "path": str(_own.locate_weights(setting.key, version)),
+                **vars(_own.read_about(setting.key, version)),
+            }
 
 
 def _state(local: models.LocalFile) -> str:

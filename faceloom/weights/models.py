@@ -285,6 +285,8 @@ def _row(name: str) -> ModelFile:
         raise UserError(
             f"{name} cannot be fetched or checked; you must supply it yourself\n{_how_to_supply(user_files()[name])}"
         )
+    if name.startswith("weights."):
+        raise UserError(f"{name}: Faceloom's own weights are installed with it, so there is nothing to fetch or check")
     nearest = difflib.get_close_matches(name, [*files(), *user_files()], n=1, cutoff=0.0)[0]
     raise UserError(f"no model {name!r}; the nearest is {nearest}. See all with: faceloom models list")
 

@@ -20,6 +20,7 @@ from faceloom.curation.preflight import tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
+from faceloom.weights import _own
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import write_whole_dataset
 
@@ -83,10 +84,12 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     assert told.startswith(f"note: in {len(drawn)} of 8 samples, such as {drawn[0]}, the face looks drawn")
 
     # The paper's model has its captions in the package.
-    with np.load(_drawn.CAPTIONS) as packaged:
+    with np.load(config.weights.locate("drawn_captions")) as packaged:
         assert list(packaged) == texts
-    np.savez(tmp_path / "captions.npz", **dict(zip(texts, np.exp(12) * captions.numpy(), strict=True)))
-    monkeypatch.setattr(_drawn, "CAPTIONS", tmp_path / "captions.npz")
+    np.savez(tmp_path / "drawn_captions.2.npz", **dict(zip(texts, np.exp(12) * captions.numpy(), strict=True)))
+    (tmp_path / "drawn_captions.2.about.json").touch()
+    monkeypatch.setattr(_own, "FOLDER", tmp_path)
+    config = CurationConfig(face=config.face, weights={"drawn_captions": 2})
     monkeypatch.setattr(_drawn, "_is_papers", lambda _: True)
     monkeypatch.setattr(_drawn.hub, "cached", lambda _: tmp_path / "siglip")
     monkeypatch.delattr(_drawn, "Words")

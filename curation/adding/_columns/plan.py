@@ -10,7 +10,14 @@ from faceloom.curation._audio.said import TRANSCRIPT
 from faceloom.curation._worker_memory import face_pool, worker_gib
 from faceloom.curation.adding._columns.names import taken_names
 from faceloom.curation.adding.plan import _fitting
-from faceloom.curation.config import CurationConfig, MeasurePoolConfig, own_measures, with_measures
+from faceloom.curation.config import (
+    CurationConfig,
+    MeasurePoolConfig,
+    _keep_weights,
+    _read_weights,
+    own_measures,
+    with_measures,
+)
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.measure._loading.own import Own
 from faceloom.curation.measure.base import Measure
@@ -31,7 +38,7 @@ from faceloom.shards._format.receipts import COLUMNS, kept_out, refuse_put_back
 from faceloom.shards._format.storage import file_names, map_parts
 from faceloom.shards.dataset import DatasetRecord
 
-_SETTINGS = ("measures", "run.face", "run.measure.gpus", "run.wait_s", "storage")
+_SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s", "storage")
 """The settings of curation that apply."""
 _DECIDING = ("revision", "code", "weights", "statistics", "text_columns")
 
@@ -78,8 +85,8 @@ def prepare(
     replace: bool = False,
 ) -> list[MeasurePlan]:
     """A plan for each measure, with the settings of ``--config`` and ``--set``. Raises like :func:`plan_measure`."""
-    DatasetRecord.load_complete(dataset)
-    config = load(CurationConfig, source, overrides)
+    begun = _read_weights(DatasetRecord.load_complete(dataset).config)
+    config = _keep_weights(load(CurationConfig, source, overrides), begun)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
@@ -94,7 +101,8 @@ def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | 
     face = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
     run = config.run.model_copy(update={"face": face, "measure": MeasurePoolConfig()})
     # Only these, so that no network of curation counts towards a worker's memory.
-    return with_measures(CurationConfig(measures=config.measures, run=run, storage=config.storage), measures)
+    applying = CurationConfig(measures=config.measures, weights=config.weights, run=run, storage=config.storage)
+    return with_measures(applying, measures)
 
 
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:

@@ -21,6 +21,7 @@ from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.runtime.failures import machine_is_at_fault, message_of
 from faceloom.shards.index import DamageError
+from faceloom.weights._own import WeightsConfig
 
 _Name = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]*$", max_length=64)]
 _Key = Annotated[str, StringConstraints(pattern=r"^[A-Za-z]\w*(\.[A-Za-z]\w*)*$")]
@@ -224,6 +225,12 @@ class Own:
             raise UserError(f"the measure {name}: {_problem(error)}") from None
         needs = measure.memory_gib, measure.window_s, measure.uses_gpu
         return cls(declaration, Code.of(measure), tuple(measure.models), *needs)
+
+    def with_versions(self, versions: WeightsConfig) -> "Own":
+        """One of Faceloom's measures with these versions of its weights. Any other stays as it is."""
+        if self.code is None or self.declaration.code:
+            return self
+        return Own.of(self.code.measure()._with_versions(versions))
 
     def fetch(self) -> None:
         """Let it download here, so that the user sees the progress or the error before Ray starts."""

@@ -17,12 +17,13 @@ from faceloom.curation.measure._cover import Cover
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.landmarker import Landmarker
+from faceloom.weights._own import locate_weights
 from tests import fetched, videos
 
 
 @pytest.fixture(scope="module")
 def finder():
-    return CoverFinder(fetched.model(DINO_FILE))
+    return CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1))
 
 
 @pytest.fixture(scope="module")

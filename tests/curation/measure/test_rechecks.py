@@ -13,6 +13,7 @@ from faceloom.curation._vision.changes import ChangeFinder
 from faceloom.curation._vision.edits import EditConfig, find_edits
 from faceloom.curation._vision.jumps import weigh
 from faceloom.curation._vision.rechecks import Recheck
+from faceloom.weights._own import WeightsConfig
 
 SIZE, FACE, AT = (256, 144), [98.0, 42, 153, 105], 25
 
@@ -32,7 +33,7 @@ def watch(frames):
     for at, frame in enumerate(frames):
         watcher.add(at / 30, frame)
         finder.add(frame)
-    return Recheck(watcher.changes(), finder.steps(), (0, 0, *SIZE))
+    return Recheck(watcher.changes(), finder.steps(), (0, 0, *SIZE), WeightsConfig())
 
 
 def edits(frames):

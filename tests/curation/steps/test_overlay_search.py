@@ -12,6 +12,7 @@ from faceloom.curation._vision.lettering import _place, follow_lettering
 from faceloom.curation._vision.overlay_search import OverlaySearch
 from faceloom.curation._vision.overlays import overlays_of
 from faceloom.landmarks.landmarker import Box
+from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import model_path
 from tests.curation.steps.test_edited_footage import write
 
@@ -20,7 +21,9 @@ FACE, STICKER = Box(210, 60, 270, 130), Box(330, 80, 370, 120)
 
 @pytest.fixture(scope="module")
 def search(task_file):
-    found = OverlaySearch(*(model_path(name, "a test") for name in ("text_detection", "selfie_segmentation")))
+    found = OverlaySearch(
+        *(model_path(name, "a test") for name in ("text_detection", "selfie_segmentation")), weights=WeightsConfig()
+    )
     found._mask_people = lambda _: np.zeros((8, 8), np.float32)  # the room is empty
     return lambda frames: found.find(frames, np.arange(len(frames)) / 2, [[FACE]] * len(frames))
 

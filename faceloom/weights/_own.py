@@ -1,0 +1,111 @@
+"""The weights that come with Faceloom, in all their versions.
+
+``fitted/`` has ``NAME.VERSION.SUFFIX``, and ``NAME.VERSION.about.json`` with its origin. A released version never changes or
+goes away, because datasets name it. ``bench/refitting.py`` writes a new one.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from pydantic import Field, ValidationInfo, field_validator
+
+from faceloom.config import Section
+from faceloom.weights.models import file_sha256
+
+FOLDER = Path(__file__).with_name("fitted")
+ABOUT = ".about.json"
+
+
+class Kind(NamedTuple):
+    """The ``suffix`` of the files of one model, and the names of the ``measures`` that load them."""
+
+    suffix: str
+    measures: tuple[str, ...] = ()
+
+
+KINDS = {
+    "jumps": Kind(".json"),
+    "laid_text": Kind(".json"),
+    "covers": Kind(".json", ("cover",)),
+    "company": Kind(".npy", ("company",)),
+    "picture": Kind(".safetensors", ("picture",)),
+    "music": Kind(".npz", ("acoustics",)),
+    "lip_sync": Kind(".json", ("sound", "speaker")),
+    "drawn_captions": Kind(".npz"),
+}
+
+
+@dataclass(frozen=True)
+class About:
+    """The hash of one version, and what it was fitted on."""
+
+    sha256: str
+    fitted_on: str
+    input_licences: str
+    inputs: Sequence[Mapping[str, Any]]
+    unlisted: str | None = None
+    """What ``inputs`` lacks."""
+
+
+def _declare_version() -> Any:
+    # Always 1, which is what a record without the key means. configs/build.yaml chooses later versions.
+    return Field(1, exclude_if=lambda version: version == 1)
+
+
+class WeightsConfig(Section):
+    """The version of each of Faceloom's own weights. A dataset keeps those that it was begun with."""
+
+    jumps: int = _declare_version()
+    """The weights that find jump cuts, for ``edits.recheck``."""
+    laid_text: int = _declare_version()
+    """The weights that tell captions from text in the scene, for ``overlays.thorough``."""
+    covers: int = _declare_version()
+    """The weights that find what hides mouth or eyes, for the measure ``cover``."""
+    company: int = _declare_version()
+    """The weights that find people in the background, for the measure ``company``."""
+    picture: int = _declare_version()
+    """The weights that judge detail and compression, for the measure ``picture``."""
+    music: int = _declare_version()
+    """The weights that find music, for the measure ``acoustics``."""
+    lip_sync: int = _declare_version()
+    """The weights that compare lips and audio, for ``sound`` and the measure ``speaker``."""
+    drawn_captions: int = _declare_version()
+    """The embeddings behind a build's note on drawn faces."""
+
+    @field_validator("*")
+    @classmethod
+    def _refuse_unknown(cls, version: int, info: ValidationInfo) -> int:
+        if version != 1 and version not in (known := list_versions(str(info.field_name))):
+            raise ValueError(f"this Faceloom has only version {' and '.join(map(str, known))} of these weights")
+        return version
+
+    def locate(self, name: str) -> Path:
+        """The file of the chosen version."""
+        return locate_weights(name, getattr(self, name))
+
+    def hash_refits(self, *names: str) -> list[str]:
+        """What these weights add to a key of the stored analysis. Version 1 adds nothing, so that old keys stay valid."""
+        return [file_sha256(self.locate(name)) for name in names if getattr(self, name) != 1]
+
+
+def locate_weights(name: str, version: int, suffix: str | None = None) -> Path:
+    """The file of one version, or the one with ``suffix`` beside it."""
+    return FOLDER / f"{name}.{version}{suffix or KINDS[name].suffix}"
+
+
+def list_versions(name: str) -> list[int]:
+    """The versions that this Faceloom has, oldest first."""
+    return sorted(int(file.name.split(".")[1]) for file in FOLDER.glob(f"{name}.*{ABOUT}"))
+
+
+def list_used_by(measure: str) -> list[str]:
+    """The names of the weights that one of Faceloom's measures loads."""
+    return [name for name, kind in KINDS.items() if measure in kind.measures]
+
+
+def read_about(name: str, version: int) -> About:
+    """The origin of one version."""
+    return About(**json.loads(locate_weights(name, version, ABOUT).read_bytes()))
