@@ -1,9 +1,12 @@
 """What a wheel holds, whichever way it is built."""
 
+import shutil
 import subprocess
 import sys
 import zipfile
+from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from hatchling.builders.sdist import SdistBuilder
@@ -15,12 +18,32 @@ ROOT = Path(__file__).parents[2]
 LINKED = ("animation", "curation", "evaluation", "landmarks", "shards", "training")
 
 
+@cache
 def in_wheel(root: Path) -> dict[str, bytes]:
     """The files that a wheel built in ``root`` holds, less those that describe it."""
-    return {
-        file.distribution_path: Path(file.path).read_bytes()
-        for file in WheelBuilder(str(root)).recurse_included_files()
-    }
+    with TemporaryDirectory() as folder:
+        (wheel,) = WheelBuilder(str(root)).build(directory=folder, versions=["standard"])
+        with zipfile.ZipFile(wheel) as archive:
+            return {name: archive.read(name) for name in archive.namelist() if ".dist-info/" not in name}
+
+
+def unpack_source(root: Path, folder: Path) -> Path:
+    (archive,) = SdistBuilder(str(root)).build(directory=str(folder), versions=["standard"])
+    unpack(archive, folder)
+    return folder / Path(archive).name.removesuffix(".tar.gz")
+
+
+@pytest.fixture(scope="module")
+def without_links(tmp_path_factory) -> Path:
+    """What git makes with ``core.symlinks=false``: each link is a file that holds its target."""
+    clone = tmp_path_factory.mktemp("clone")
+    for name in ("faceloom", "configs", *LINKED):
+        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", *LINKED))
+    for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, clone)
+    for name in LINKED:
+        (clone / "faceloom" / name).write_text(f"../{name}")
+    return clone
 
 
 def test_a_wheel_holds_every_module_of_the_checkout():
@@ -31,9 +54,12 @@ def test_a_wheel_holds_every_module_of_the_checkout():
 
 
 def test_a_wheel_from_the_source_archive_holds_the_same_files(tmp_path):
-    archive = next(iter(SdistBuilder(str(ROOT)).build(directory=str(tmp_path), versions=["standard"])))
-    unpack(archive, tmp_path)
-    assert in_wheel(tmp_path / Path(archive).name.removesuffix(".tar.gz")) == in_wheel(ROOT)
+    assert in_wheel(unpack_source(ROOT, tmp_path)) == in_wheel(ROOT)
+
+
+def test_a_clone_without_links_gives_the_same_wheel_also_through_its_source_archive(without_links, tmp_path):
+    assert in_wheel(without_links) == in_wheel(ROOT)
+    assert in_wheel(unpack_source(without_links, tmp_path)) == in_wheel(ROOT)
 
 
 @pytest.fixture(scope="module")
