@@ -10,6 +10,7 @@ import numpy as np
 
 from faceloom.curation.footage._damage.decoding import Inspection
 from faceloom.curation.footage.video import FrameReader, probe
+from tests.videos import add_video
 
 FPS, FRAMES, GROUP = 25, 100, 12
 RATE = 48_000
@@ -31,18 +32,14 @@ def write_film(
     shape = f"keyint={GROUP}:min-keyint={GROUP}:scenecut=0:bframes=3:b-adapt=0:open-gop={int(open_groups)}{shape}"
     settings = {
         "libx264": {"preset": "veryfast", "x264-params": shape},
-        "libx265": {"preset": "ultrafast", "crf": "30", "x265-params": f"{shape}:log-level=none:pools=none"},
+        "libx265": {"preset": "ultrafast", "crf": "30", "x265-params": shape},
     }.get(codec, {"g": str(GROUP), "bf": "2"})
     sound = rng.normal(0, 0.003, (1, FRAMES * RATE // FPS)).astype(np.float32)
     for time_s in CLICKS_S:
         sound[0, round(time_s * RATE) :][:8] = 0.9
     with av.open(str(path), "w", options={"fflags": "+bitexact", **(options or {})}) as out:
-        video, audio = (
-            out.add_stream(codec, FPS, settings),
-            out.add_stream("mp2" if path.suffix == ".mpg" else "aac", RATE, layout="mono"),
-        )
-        assert isinstance(video, av.VideoStream)
-        video.width, video.height, video.thread_count, audio.bit_rate = 128, 96, 1, 32_000
+        video = add_video(out, codec, FPS, settings, width=128, height=96)
+        audio = out.add_stream("mp2" if path.suffix == ".mpg" else "aac", RATE, layout="mono", bit_rate=32_000)
         for number, heard in enumerate(np.split(sound, FRAMES, axis=1)):
             pixels = texture[:, 2 * number :][:, :128] + rng.integers(0, 35, (96, 128, 1))
             frame = av.VideoFrame.from_ndarray(pixels.astype(np.uint8))

@@ -15,6 +15,9 @@ from av.video.reformatter import VideoReformatter
 
 _IDENTITY = struct.pack(">9i", 0x10000, 0, 0, 0, 0x10000, 0, 0, 0, 0x40000000)
 SOUND_RATE = 48_000
+# Otherwise x264's macroblock tree depends on the processor, and with AVX-512 on what its memory held before.
+_X264 = "x264-params", "cpu-independent=1"
+_REPEATABLE = {"libx264": _X264, "libx264rgb": _X264, "libx265": ("x265-params", "pools=none:log-level=none")}
 
 
 def write_image(path: Path, image: np.ndarray) -> Path:
@@ -45,6 +48,26 @@ def number_of(frame: np.ndarray) -> int:
     """The index that :func:`numbered` was given, read back from the pixels."""
     h, w = frame.shape[0] // 2, frame.shape[1] // 2
     return round((float(np.median(frame[h + 4 : -4, w + 4 : -4])) - 8) / 6)
+
+
+def add_video(
+    container: av.container.OutputContainer,
+    codec: str,
+    rate: Fraction | int,
+    options: Mapping[str, str] | None = None,
+    **attributes: Any,
+) -> av.VideoStream:
+    """As ``add_stream``, but the same frames give the same packets in each run, on any number of cores.
+
+    By default, encoders cut a picture into a slice for each core, and x264's threads race if it is interlaced.
+    """
+    options = dict(options or {})
+    if codec in _REPEATABLE:
+        name, repeatable = _REPEATABLE[codec]
+        options[name] = ":".join(filter(None, [repeatable, options.get(name)]))
+    stream = container.add_stream(codec, Fraction(rate), options, thread_count=1, **attributes)
+    assert isinstance(stream, av.VideoStream)
+    return stream
 
 
 def _in_own_thread(function: Callable[..., Path]) -> Callable[..., Path]:
@@ -89,15 +112,12 @@ def write(
     ``sound[channels, N]`` is float32 at ``sound_rate`` and begins ``sound_start`` samples into the file.
     """
     with av.open(str(path), "w", options=container_options or {}) as container:
-        video = container.add_stream(codec, rate=Fraction(rate))
+        defaults = {"crf": "4", "preset": "veryfast"} if codec == "libx264" else {}
+        video = add_video(container, codec, rate, defaults | (options or {}))
         video.height, video.width = frames[0].shape[:2]
         video.pix_fmt = pixel_format
         if codec in {"libx264", "libvpx", "libvpx-vp9", "libx265", "mpeg4"}:
             video.codec_context.gop_size = gop
-        if codec == "libx264":
-            video.options = {"crf": "4", "preset": "veryfast", **(options or {})}
-        elif options:
-            video.options = options
         if sample_aspect is not None:
             video.codec_context.sample_aspect_ratio = sample_aspect
         for name, value in (tags or {}).items():

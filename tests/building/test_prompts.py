@@ -44,6 +44,7 @@ from tests.building.test_limit import footage, runs  # noqa: F401
 from tests.building.test_neighbours import AS_TEXT, AWKWARD, Project
 from tests.curation.captions.test_captions import face
 from tests.curation.datasets import blank_sample, write_dataset
+from tests.videos import add_video
 from tests.waiting import reserved_port
 
 TALKS = "A medium close-up of a person who faces the camera and talks."
@@ -351,7 +352,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
     monkeypatch.setattr("faceloom.curation._pipeline.judged.shows_sample", lambda *_: True)
     source, (y, x) = tmp_path / "a.mp4", np.mgrid[:160, :240]
     with av.open(source, "w") as file:  # red is x, green is y, and blue is twice the frame's number
-        stream = file.add_stream("libx264", 16, {"crf": "5", "preset": "ultrafast"}, width=240, height=160)
+        stream = add_video(file, "libx264", 16, {"crf": "5", "preset": "ultrafast"}, width=240, height=160)
         for number in range(112):
             pixels = np.dstack([x, y, np.full_like(x, 2 * number)]).astype(np.uint8)
             file.mux(stream.encode(av.VideoFrame.from_ndarray(pixels)))

@@ -32,6 +32,7 @@ from faceloom.shards._format.sources import Moves
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from tests.videos import add_video
 
 SETTINGS = ["flow.model=none", "face.encoder=none", "run.block_clips=2"]
 
@@ -43,7 +44,7 @@ class Killed(BaseException):
 def video(mark, seconds=4):
     """Videos of one length have one size, so only their content tells them apart."""
     with av.open(data := io.BytesIO(), "w", "mp4") as container:
-        stream = container.add_stream("mpeg4", rate=1, width=16, height=16)
+        stream = add_video(container, "mpeg4", rate=1, width=16, height=16)
         for _ in range(seconds):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(np.zeros((16, 16, 3), np.uint8))))
         container.mux(stream.encode())
@@ -449,7 +450,7 @@ def test_a_namesake_of_the_folder_replaces_nothing(studio, tmp_path):
 def test_a_playlist_grows_and_is_taken_down(studio, run):
     def record(seconds):
         with av.open(str(studio.footage / "live/talk.m3u8"), "w", options={"hls_time": "1"}) as container:
-            stream = container.add_stream("libx264", rate=5, width=16, height=16, options={"g": "5"})
+            stream = add_video(container, "libx264", rate=5, width=16, height=16, options={"g": "5"})
             for _ in range(5 * seconds):
                 container.mux(stream.encode(av.VideoFrame.from_ndarray(np.zeros((16, 16, 3), np.uint8))))
             container.mux(stream.encode())

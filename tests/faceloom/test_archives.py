@@ -29,6 +29,7 @@ from faceloom.storage._archives.names import is_archive, is_later_part
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, _walk, attempts, download, read_bytes
 from tests.s3 import BUCKET, Endpoint
+from tests.videos import add_video
 
 
 def noise(size: int, seed: int = 0) -> bytes:
@@ -278,7 +279,7 @@ def test_a_replaced_archive_is_noticed(name: str, s3: Endpoint) -> None:
 
 def make_video(frames: int) -> bytes:
     with av.open(file := io.BytesIO(), "w", format="mp4") as out:
-        stream = out.add_stream("mpeg4", rate=25, options={"qmax": "2"})
+        stream = add_video(out, "mpeg4", 25, {"qmax": "2"})
         stream.width = stream.height = 128
         for pixels in np.random.default_rng(0).integers(0, 256, (frames, 128, 128, 3), np.uint8):
             out.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format="rgb24")))

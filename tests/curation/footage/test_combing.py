@@ -16,11 +16,13 @@ from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 from tests.curation.footage.test_ways import orient, top_first
 
-FLAGGED = {"picture": top_first, "pixel_format": "yuv420p", "options": {"flags": "+ildct+ilme", "x264-params": "tff=1"}}
+LOSSLESS = {"crf": "0", "preset": "ultrafast"}
+FIELDS = {"flags": "+ildct+ilme", "x264-params": "tff=1"}
+FLAGGED = {"picture": top_first, "pixel_format": "yuv420p", "options": LOSSLESS | FIELDS}
 
 
 def write(folder, frames, **how):
-    lossless = {"pixel_format": "yuv444p", "options": {"crf": "0", "preset": "ultrafast"}}
+    lossless = {"pixel_format": "yuv444p", "options": LOSSLESS}
     return videos.write(folder / "x.mp4", frames, rate=Fraction(30000, 1001), **lossless | how)
 
 
@@ -110,9 +112,9 @@ def test_combs_that_are_left_only_on_an_opening_mouth_are_removed(tmp_path, man,
 
 
 def test_progressive_pictures_that_are_flagged_stay(tmp_path, man):
-    path = write(tmp_path, man[:60], **FLAGGED)
+    path = write(tmp_path, man, **FLAGGED)  # the motion of half of it is just at the limit for overruling a flag
     with av.open(path) as container:
-        given = FrameReader(found(path))._decoded([*range(60)], set())
+        given = FrameReader(found(path))._decoded([*range(len(man))], set())
         for (_, frame), stored in zip(given, container.decode(video=0), strict=True):
             assert stored.interlaced_frame
             np.testing.assert_array_equal(frame.to_ndarray(), stored.to_ndarray())

@@ -27,7 +27,7 @@ from tests.s3 import BUCKET
 FMP4 = {"hls_segment_type": "fmp4"}
 SINGLE = {"hls_flags": "single_file"}
 APART = {"var_stream_map": "v:0,agroup:a a:0,agroup:a", "master_pl_name": "talk.m3u8"}
-HEVC = {"codec": "libx265", "options": {"x265-params": "log-level=none:pools=none:qp=4:scenecut=0:open-gop=0"}}
+HEVC = {"codec": "libx265", "options": {"x265-params": "qp=4:scenecut=0:open-gop=0"}}
 HEAD = "#EXTM3U\n#EXT-X-TARGETDURATION:1\n"
 ALL, WITHOUT_SECOND = [*range(40)], [*range(10), *range(20, 40)]
 

@@ -23,7 +23,7 @@ from faceloom.curation.footage.video import (
     probe,
 )
 from faceloom.curation.manifest.clips import Clip
-from tests.videos import clicks, numbered, write
+from tests.videos import add_video, clicks, numbered, write
 
 FRAMES = [numbered(i) for i in range(30)]
 
@@ -224,7 +224,7 @@ def test_text_that_is_not_utf_8_is_nothing_against_a_file(tmp_path):
     path = tmp_path / "x.mp4"
     with av.open(str(path), "w") as container:
         container.metadata["title"] = "T" * 8
-        stream = container.add_stream("libx264", rate=25)
+        stream = add_video(container, "libx264", 25)
         stream.width, stream.height, stream.pix_fmt = 64, 48, "yuv420p"
         for pixels in FRAMES:
             container.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format="rgb24")))

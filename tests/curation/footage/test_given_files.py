@@ -43,7 +43,7 @@ def write_heic(path: Path, picture: np.ndarray, turns: int = 0) -> Path:
 
     Boxes and fields are those of ISO/IEC 23008-12. Pillow can write no such file.
     """
-    hevc = {"crf": "4", "preset": "ultrafast", "x265-params": "log-level=none"}
+    hevc = {"crf": "4", "preset": "ultrafast"}
     # Three frames, because x265 gives a lone one random times, with which it cannot be saved.
     video = videos.write(path.with_suffix(".mp4"), [picture] * 3, codec="libx265", options=hevc)
     with av.open(str(video)) as container:

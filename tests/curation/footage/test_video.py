@@ -102,7 +102,7 @@ def test_an_mp4_cut_short_is_truncated_where_its_table_comes_first(tmp_path: Pat
         probe(str(cut_at(write(tmp_path / "x.mp4", FRAMES, container_options=FASTSTART), share)))
 
 
-@pytest.mark.parametrize("share", [0.3, 0.6, 0.9])
+@pytest.mark.parametrize("share", [0.4, 0.6, 0.9])  # the first third is the header
 def test_an_avi_cut_short_is_truncated(tmp_path: Path, share: float) -> None:
     """Its table counts frames that the recorder dropped, so that counting packets is not enough."""
     path = write(tmp_path / "x.avi", FRAMES, codec="mjpeg", pixel_format="yuvj420p")
@@ -269,7 +269,7 @@ CONTAINERS = {
     "mp4 with open groups": ("x.mp4", {"options": {"x264-params": "open-gop=1:bframes=3"}}),
     "hevc with open groups": (
         "x.mp4",
-        {"codec": "libx265", "options": {"crf": "4", "x265-params": "open-gop=1:keyint=12:log-level=none"}},
+        {"codec": "libx265", "options": {"crf": "4", "x265-params": "open-gop=1:keyint=12"}},
     ),
     "mkv": ("x.mkv", {}),
     "webm": ("x.webm", {"codec": "libvpx-vp9"}),

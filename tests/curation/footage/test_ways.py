@@ -131,7 +131,7 @@ def in_2020(curve: Callable[[np.ndarray], np.ndarray], code: ColorTrc) -> dict[s
         return frame.reformat(format="yuv420p10le")
 
     tags = {"colorspace": 9, "color_primaries": ColorPrimaries.BT2020.value, "color_trc": code.value, "color_range": 1}
-    hevc = {"crf": "8", "preset": "ultrafast", "x265-params": "log-level=none"}
+    hevc = {"crf": "8", "preset": "ultrafast"}
     return {"codec": "libx265", "pixel_format": "yuv420p10le", "options": hevc, "picture": picture, "tags": tags}
 
 
@@ -171,7 +171,7 @@ def top_first(pixels: np.ndarray) -> av.VideoFrame:
     source.link_to(said)
     said.link_to(sink)
     graph.configure()
-    graph.push(av.VideoFrame.from_ndarray(pixels, format="rgb24").reformat(format="yuv420p"))
+    graph.push(av.VideoFrame.from_ndarray(pixels, format="rgb24").reformat(format="yuv420p", threads=1))
     return graph.pull()
 
 
@@ -250,7 +250,7 @@ MPEG2_FIELDS = {"codec": "mpeg2video", "options": {"qmax": "3", "b": "20M", "fla
 TOP_FIRST = {"picture": top_first}
 FIELDS = {"stored": interlaced(), "numbers": range(0, COUNT, 2)}
 DROPPED = [i + (i >= 10) + 2 * (i >= 20) for i in range(COUNT)]
-HEVC = {"codec": "libx265", "options": {"crf": "8", "preset": "ultrafast", "x265-params": "log-level=none"}}
+HEVC = {"codec": "libx265", "options": {"crf": "8", "preset": "ultrafast"}}
 MS = Fraction(1, 1000)
 
 WAYS = [

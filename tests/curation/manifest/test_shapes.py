@@ -22,6 +22,7 @@ from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 from tests.s3 import BUCKET, error
+from tests.videos import add_video
 
 ALL = ListingConfig(all_shapes=True, frames_fps=25)
 MP4 = b"\0\0\0\x18ftypisom"
@@ -186,7 +187,7 @@ def test_ingest_opens_archives_if_asked_or_if_there_is_nothing_else(tmp_path, ru
 @pytest.mark.parametrize("form", ["mp4", "mov", "matroska", "avi", "mpegts", "mpeg", "asf"])
 def test_a_video_is_known_by_its_content(listed, form):
     with av.open(out := io.BytesIO(), "w", format=form) as container:
-        stream = container.add_stream("mpeg2video", 25, width=64, height=64)
+        stream = add_video(container, "mpeg2video", 25, width=64, height=64)
         for frame in [*(av.VideoFrame.from_bytes(bytes(64 * 64 * 4), 64, 64) for _ in range(5)), None]:
             container.mux(stream.encode(frame))
     files = {"video": out.getvalue(), "photo": b"\0\0\0\x18ftypheic", "empty": "", "text": "G" * 2000}

@@ -29,6 +29,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
 from tests import fetched
 from tests.curation.exports.test_exports import dataset_of, export
+from tests.videos import add_video
 
 RATE, FPS, FIRST, FRAMES = 48_000, 12, 48, 54
 SECONDS = FRAMES / FPS
@@ -52,7 +53,7 @@ def write(path, *tracks, frames=GREY, codec="flac", rate=RATE, clock_s=0):
         layouts = [{1: "mono", 2: "stereo", 6: "5.1"}[len(track)] for track in tracks]
         streams = [container.add_stream(codec, rate=rate, layout=layout) for layout in layouts]
         if frames:
-            video = container.add_stream("libx264", rate=FPS, options={"preset": "ultrafast", "crf": "14"})
+            video = add_video(container, "libx264", FPS, {"preset": "ultrafast", "crf": "14"})
             video.height, video.width = frames[0].shape[:2]
             for number, pixels in enumerate(frames):
                 frame = av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")

@@ -247,7 +247,7 @@ def test_timecodes_agree_with_counting_every_frame(nominal, dropped, fps):
 def test_timecodes_count_from_that_of_the_first_frame(table):
     with av.open(str(table.with_name("a.mp4")), "w") as container:
         container.metadata["timecode"] = "10:00:59;28"
-        stream = container.add_stream("mpeg4", Fraction(30000, 1001), width=64, height=48)
+        stream = videos.add_video(container, "mpeg4", Fraction(30000, 1001), width=64, height=48)
         for frame in [*(av.VideoFrame.from_ndarray(videos.numbered(i)) for i in range(12)), None]:
             container.mux(stream.encode(frame))
     (span,) = spans(write(table, "in,out", "10:01:00;02,10:01:00;10"))
