@@ -38,9 +38,9 @@ from bench.fuzz_parsers import fuzz_parsers
 from bench.mutations import KINDS, mutate
 from faceloom import config
 from faceloom.curation import run
+from faceloom.curation._blame import BAD_FILES
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
@@ -58,7 +58,6 @@ SETTINGS = (
 _NEIGHBOUR = "neighbour"
 _EVERY = 20
 _LOST = ("WorkerDied", "DeadlineExceeded", "MemoryLimitError")
-_BAD_FILES = {kind.__name__ for kind in VideoError.__subclasses__()}
 
 
 class _NoFlow(FlowWork):
@@ -95,7 +94,7 @@ def main() -> None:
     console = Console(width=140)
     console.print(_table(rows))
     for row in rows:
-        if row["outcome"] == "failed" and row["error"] not in _BAD_FILES:
+        if row["outcome"] == "failed" and row["error"] not in BAD_FILES:
             console.print(f"{row['source_key']}: {row['error']} in {row['stage']}: {row['message']}", highlight=False)
     summary = {
         "files": arguments.files,
@@ -158,7 +157,7 @@ def _by_kind(rows: Iterable[dict[str, Any]]) -> dict[str, dict[str, int]]:
         if row["rule"] == "passed":
             outcome = "kept"
         elif row["outcome"] == "failed" and row["error"] not in _LOST:
-            outcome = row["error"] if row["error"] in _BAD_FILES else "failed otherwise"
+            outcome = row["error"] if row["error"] in BAD_FILES else "failed otherwise"
         else:
             outcome = "rejected" if row["rule"] else f"killed: {row['error']}"
         kinds[row["source_key"].partition("/")[0]][outcome] += 1

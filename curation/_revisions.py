@@ -16,11 +16,13 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
+from faceloom.curation._blame import are_defects
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest._stamps import MISSING, read_stamps
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import _IDENTITY, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
+from faceloom.host._defects import identify_installation
 from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import kept_out
@@ -102,11 +104,16 @@ def hash_listed(manifest: Manifest, limit: int | None = None) -> Hashes:
     return np.concatenate([hash_sources(rows) for _, rows in manifest._rows(limit, ["dataset", "source_key"])])
 
 
-def find_failed(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
-    """The clips and pieces of ``out`` that have a failed row, and that a run of ``manifest`` could decide again."""
+def find_failed(out: Path, manifest: Manifest, limit: int | None, only: pa.ChunkedArray | None = None) -> list[Clip]:
+    """The clips and pieces of ``out`` that have a failed row, and that a run of ``manifest`` could decide again.
+
+    ``only`` has the ids of the rows that count; by default all do.
+    """
     failed, taken_down = defaultdict[int, set[Clip]](set), kept_out(out)
+    wanted = None if only is None else IdIndex(only)
     for rows in read_rows(out, read_revisions(out), [*_IDENTITY, "path", "outcome"]):
-        owners = _owners(rows).filter(pc.equal(rows["outcome"], "failed"))
+        lost = rows.filter(pc.equal(rows["outcome"], "failed"))
+        owners = _owners(lost if wanted is None else lost.filter(wanted.find(lost["clip_id"]).is_valid()))
         own = manifest_rows(rows.filter(pc.is_in(rows["clip_id"], owners))).select([*_IDENTITY, "path"])
         for source, row in zip(hash_sources(own).tolist(), own.to_pylist(), strict=True):
             if not taken_down.may_show(row):
@@ -119,6 +126,21 @@ def find_failed(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
         if size != MISSING and not stays_out(whole, taken_down):
             found.update(clip for clip in failed[source] if _is_within(clip, whole))
     return list(found)
+
+
+def find_spoilt(out: Path, manifest: Manifest, limit: int | None) -> list[Clip]:
+    """The clips of :func:`find_failed` that met a defect in the code, which may have been fixed since.
+
+    That is so under another installation, and as long as no clip is kept. Otherwise each run would fail at them again.
+    """
+    defects, has_worked = [], False
+    for rows in read_rows(out, read_revisions(out), ["outcome", "error", "failed_with"]):
+        has_worked = has_worked or "kept" in rows["outcome"].unique().to_pylist()
+        defects.append(rows.filter(are_defects(rows["error"])))
+    spoilt = pa.concat_tables(defects)
+    if has_worked:
+        spoilt = spoilt.filter(pc.not_equal(spoilt["failed_with"].fill_null(""), identify_installation()))
+    return find_failed(out, manifest, limit, spoilt["clip_id"]) if len(spoilt) else []
 
 
 def _is_within(piece: Clip, clip: Clip) -> bool:

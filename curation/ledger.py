@@ -51,6 +51,7 @@ SCHEMA = pa.schema(
         pa.field("stage", pa.string()),
         pa.field("error", pa.string()),
         pa.field("message", pa.string()),
+        pa.field("failed_with", pa.string()),
         pa.field("decoder", pa.string()),
         pa.field("audio_unused", pa.string()),
         pa.field("file_checksum", pa.string()),
@@ -117,6 +118,8 @@ class Decision:
     """Of the files that were judged; None if the video could not be fetched, or changed meanwhile."""
     _tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
     """In the row of the clip of the manifest: why each cut of a reviewer was refused, or None."""
+    _installation: str | None = None
+    """The id of the installation, if the clip has failed by a defect in the code."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
@@ -130,6 +133,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         "window": decision.window,
         "outcome": name,
         **vars(outcome),
+        "failed_with": decision._installation,
         "decoder": decision.decoder,
         "audio_unused": decision._audio_unused,
         "file_checksum": decision._file_checksum,

@@ -20,7 +20,8 @@ from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
 from faceloom.curation._features.flow import FlowConfig
 from faceloom.curation._lengths import Reading, stored_lengths
 from faceloom.curation._pieces import Pieces, block_sizes, cut, is_large, piece_s
-from faceloom.curation._revisions import has_revised, recover_revisions, revise
+from faceloom.curation._revisions import has_revised, read_rows, recover_revisions, revise
+from faceloom.curation._self_test import check_video
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
@@ -42,7 +43,7 @@ from faceloom.curation.config import (
 from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
-from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
+from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids, open_manifest
 from faceloom.curation.model_files import _overlay_weights, weights
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
@@ -56,6 +57,7 @@ from faceloom.shards import relations
 from faceloom.shards._format import captions
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.storage import make_folder, parquet_sources, write_atomic
 from faceloom.shards.dataset import (
@@ -174,6 +176,7 @@ def _prepare(
     ``inherited`` was taken down from another dataset, and stays out of this one, too. The clips of ``revision`` are decided
     again. A manifest that ``continues`` the dataset need not have any of its clips.
     """
+    check_video()
     cut_before = earlier._pieces if earlier else None
     manifest = earlier._listed if earlier else open_manifest(manifest_path)
     if not continues:
@@ -196,9 +199,8 @@ def _prepare(
     revised = (*(before.revisions if before else recover_revisions(out)), *filter(None, [revision]))
     listed, pieces = manifest, None
     if config.video.piece_s:
-        pieces = cut(
-            manifest, limit, config, stored_lengths(out), taken_down, reading or Reading(), cut_before, revised
-        )
+        lengths = _recall_lengths(out, before, is_revised=revision is not None)
+        pieces = cut(manifest, limit, config, lengths, taken_down, reading or Reading(), cut_before, revised)
         manifest, limit = pieces.manifest, limit and len(pieces.seconds)
     else:
         manifest = revise(manifest, revised)
@@ -254,6 +256,19 @@ def _prepare(
     return CurationPlan(
         config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before, listed
     )
+
+
+def _recall_lengths(out: Path, before: DatasetRecord | None, *, is_revised: bool) -> NDArray[Any]:
+    """The stored lengths. A broken installation reads none, so undecided clips are asked again where blocks may change."""
+    lengths = stored_lengths(out)
+    is_unknown = np.isnan(lengths["seconds"])
+    if (before and before.complete) or not is_unknown.any():
+        return lengths
+    first_block = len(before.manifest.earlier) if before else 0
+    if not is_revised and any(part >= first_block for part in committed_parts(out)):
+        return lengths
+    decided = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in read_rows(out, (), []))]
+    return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(decided))])
 
 
 def _without_listing(config: Mapping[str, Any]) -> dict[str, Any]:

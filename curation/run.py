@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import ray
 
+from faceloom.curation._blame import BAD_FILES, is_defect
 from faceloom.curation._cut.finish import has_networks
 from faceloom.curation._cut.shared_tokens import with_tokens
 from faceloom.curation._lengths import store_lengths
@@ -24,7 +25,6 @@ from faceloom.curation._sealing import seal
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation._writing import Captioning, Written, write_block
 from faceloom.curation.display import _name_flow_pool
-from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import (
@@ -39,6 +39,7 @@ from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
 from faceloom.errors import UserError
+from faceloom.host._defects import identify_installation
 from faceloom.runtime._service import Service
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
@@ -59,7 +60,6 @@ from faceloom.storage.location import is_remote
 if TYPE_CHECKING:
     from faceloom.curation.exports._precutting import Precutter
 
-_BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
 _QUICK_BACKLOG = 20
 """Without a network, a flow worker finishes about so many samples while another one would start."""
 _MOST_RETURNED = 16
@@ -247,7 +247,7 @@ class Runner:
         """Start :func:`write_block`, unless another driver has taken over."""
         self._watch.check()
         run = self._plan.record.config_fingerprint
-        decisions, samples = _distinct(decisions, samples)
+        decisions, samples = _distinct([*map(_note_installation, decisions)], samples)
         root, config = str(self._plan.out.absolute()), self._plan.config
         encoder = self._plan.record.fingerprints.get("face_tokens")
         share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
@@ -298,7 +298,14 @@ def _failure(decision: Decision) -> Failure | None:
     outcome = decision.outcome
     if not isinstance(outcome, Failed):
         return None
-    return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in _BAD_FILES, decision.traceback)
+    return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILES, decision.traceback)
+
+
+def _note_installation(decision: Decision) -> Decision:
+    """The driver's installation counts, because the next driver compares it with its own."""
+    if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
+        return dataclasses.replace(decision, _installation=identify_installation())
+    return decision
 
 
 def _remedies(pool: str) -> dict[str, str]:

@@ -27,6 +27,7 @@ from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import Reuse
 from faceloom.curation._select.candidates import Candidate
 from faceloom.curation._select.selection import Chosen, Selection
+from faceloom.curation._self_test import check_video
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
 from faceloom.curation.footage._audio_file import UnpairedError, has_only_audio
@@ -71,6 +72,7 @@ class FaceWork:
     ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
         cv2.setNumThreads(1)
+        check_video()  # this node may have other libraries than the driver
         if config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet:
             import torch
 

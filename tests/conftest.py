@@ -110,6 +110,14 @@ def _networks(request: pytest.FixtureRequest) -> None:
 
 
 @pytest.fixture(scope="session", autouse=True)
+def _checked_video() -> None:
+    """It is checked once per process, so that must not happen while a test counts or breaks the calls of PyAV."""
+    from faceloom.curation._self_test import check_video
+
+    check_video()
+
+
+@pytest.fixture(scope="session", autouse=True)
 def _no_reserve() -> None:
     """The shard cache would keep no copy on a disk with less than 10 GiB free."""
     from faceloom.shards import cache

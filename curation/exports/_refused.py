@@ -1,10 +1,11 @@
-"""Finds the clips of an export that have failed because their source was missing or another file. It may be back."""
+"""Finds the clips of an export that have failed for a cause that may have gone: a missing or other source, or a defect."""
 
 from collections.abc import Collection
 from pathlib import Path
 
 import pyarrow.compute as pc
 
+from faceloom.curation._blame import is_defect
 from faceloom.curation._pipeline.fetch import SourceChangedError
 from faceloom.curation.exports._left_out import Changes
 from faceloom.curation.exports.outcomes import _read_fragments
@@ -12,7 +13,7 @@ from faceloom.curation.exports.outcomes import _read_fragments
 
 def is_refused(stage: str, error: str) -> bool:
     """Whether a clip that has failed in this way is tried again by the next export."""
-    return stage in ("fetch", "probe") or error == SourceChangedError.__name__
+    return stage in ("fetch", "probe") or error == SourceChangedError.__name__ or is_defect(error)
 
 
 def find_refused(out: Path, parts: Collection[int], changes: Changes) -> dict[int, set[str]]:

@@ -20,6 +20,7 @@ from faceloom.curation._framing.crop import render_window
 from faceloom.curation._framing.planes import Cropper
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._self_test import check_video
 from faceloom.curation.exports._copying import Written, _sha256, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
@@ -104,6 +105,7 @@ class ClipCutter:
         max_repeated_share: float | None = None,
     ) -> None:
         cv2.setNumThreads(1)  # the workers already run in parallel
+        check_video()
         self._root = location(root)
         self._target = target
         self._attempts, self._export = Attempts(storage), location(out)

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._audio.roles import LISTENS, OVERLAPS
+from faceloom.curation._blame import is_defect
 from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._readme import README
@@ -73,7 +74,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
     yield from failure_lines(failed, "source_key")
     if failed and all(is_refused(row["stage"], row["error"]) for row in failed):
-        yield "once the files are back, run the same command again"
+        fixed = "the cause is fixed" if any(is_defect(row["error"]) for row in failed) else "the files are back"
+        yield f"once {fixed}, run the same command again"
     elif failed:
         folder = fragment_path(plan.out, 0).parent
         yield f"to try these clips again, delete their fragments in {folder} and run the same command again"

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.curation._batches import Fragments, read_current
+from faceloom.curation._blame import is_defect
 from faceloom.curation._time.account import Account, Cost, account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.words import clock, reason
@@ -81,6 +82,22 @@ class BuildResult:
     def ledger(self) -> pa.Table:
         """Outcome and statistics of every clip and further window, read from the dataset."""
         return read_current(self.dataset)
+
+
+def describe_failure(result: BuildResult) -> str | None:
+    """Why the build as a whole has failed: every clip did, or a defect in the code left it without a sample. Else None."""
+    reasons = [*result.reasons, *result.photo_reasons]
+    failures = [reason for reason in reasons if reason.outcome == "failed"]
+    if result.samples or result.stills or not failures:
+        return None
+    if defect := next((reason for reason in failures if is_defect(reason.name)), None):
+        return (
+            f"there is no sample, and the cause may lie in Faceloom, a library or a measure: {defect.example}; "
+            "run `faceloom doctor`, fix the cause, and run the same command again"
+        )
+    if result.rejected > sum(reason.clips for reason in reasons if reason.name == "duplicate"):
+        return None
+    return f"every clip has failed, such as {failures[0].example}; fix the cause, and add --retry-failed"
 
 
 def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:

@@ -42,6 +42,7 @@ from faceloom.cli import (
     train,
 )
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._defects import describe_missing
 from faceloom.host._system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
 from faceloom.host.terminal import PlainConsole
@@ -120,7 +121,7 @@ def _run(arguments: Sequence[str] | None) -> None:
         _complain("failed", str(error))
         sys.exit(1)
     except Exception as error:
-        if isinstance(error, ImportError) and (lacking := missing_library(str(error))):
+        if isinstance(error, ImportError) and (lacking := missing_library(str(error)) or describe_missing(error)):
             _complain("error", lacking)
             sys.exit(2)
         if "No usable temporary directory" in str(error):

@@ -29,7 +29,7 @@ from faceloom.cli.options import (
     Trainer,
     VoiceReferences,
 )
-from faceloom.errors import UserError
+from faceloom.errors import CheckFailed, UserError
 from faceloom.storage.location import location
 
 commands = typer.Typer()
@@ -179,6 +179,7 @@ def build(
     resumes an interrupted run, and picks up new and changed footage.
     """
     from faceloom.building._request import Request
+    from faceloom.building._result import describe_failure
     from faceloom.building._run import Build
     from faceloom.shards._selecting.selection import selection_of
 
@@ -221,5 +222,5 @@ def build(
         job.estimate(sample)
     elif plan:
         job.show_plan(machine, hours)
-    else:
-        job.run()
+    elif failure := describe_failure(job.run()):
+        raise CheckFailed(failure)

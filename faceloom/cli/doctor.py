@@ -17,8 +17,10 @@ from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
+from faceloom.host._defects import REINSTALL, describe_broken
 from faceloom.host.device import computes_bfloat16
 from faceloom.host.machine import Gpu
+from faceloom.runtime.subprocesses import apart
 from faceloom.weights import models
 
 commands = typer.Typer()
@@ -27,6 +29,8 @@ _PACKAGES = ("torch", "torchvision", "ray", "diffusers", "transformers", "accele
 _SHARED_MEMORY = Path("/dev/shm")  # noqa: S108 - only its size is read
 _LEAST_SHARED = 1 << 30
 _GIB = 2**30
+_VIDEO, _FACES, _LANDMARKER = "writing and reading video", "the face network", "face_landmarker"
+_TRIAL_S = 300
 
 
 @dataclass(frozen=True)
@@ -44,11 +48,14 @@ class ModelState:
 def doctor(as_json: AsJson = False) -> None:
     """Show what this machine has, which models are missing, what will be slow, and how to fix what is broken.
 
-    Exits with 1 if something is broken that all work on footage needs. --json is for bug reports: it names no user and no
-    folder.
+    Writes and reads a short video, and runs the face network if it is downloaded. Exits with 1 if something is broken that
+    all work on footage needs. --json is for bug reports: it names no user and no folder.
     """
     found = machine.gpus()
     broken, advice = [*_broken()], [*_advice(found)]
+    works, broken = ([], broken) if broken else _try_libraries_apart()
+    if not broken and _FACES not in works:
+        advice.append(f"{_FACES} was not tried; get it with: faceloom models fetch {_LANDMARKER}")
     states = [] if broken else [*_model_states()]  # these need the packages that may be broken
     if as_json:
         print_json(
@@ -56,12 +63,13 @@ def doctor(as_json: AsJson = False) -> None:
                 **_facts(found),
                 "models": [asdict(state) for state in states],
                 "expect": _expectations(found),
+                "works": works,
                 "broken": broken,
                 "advice": advice,
             }
         )
     else:
-        _print(found, states, advice)
+        _print(found, works, states, advice)
     if broken:
         raise CheckFailed("\n".join(broken))
 
@@ -106,6 +114,29 @@ def _broken() -> Iterator[str]:
     wrong = [state.model.name for state in map(models.locate, models.files()) if state.path and not state.usable]
     if wrong:
         yield f"not the files that were tested: {', '.join(wrong)}; fix this with: faceloom models fetch {' '.join(wrong)}"
+
+
+def _try_libraries_apart() -> tuple[list[str], list[str]]:
+    """What works and what is broken. A library that was built for another processor ends its process."""
+    (answer,) = apart(_try_libraries, [_LANDMARKER], 1, _TRIAL_S)
+    return answer or ([], [f"a library for video or faces has crashed or hung; {REINSTALL}"])
+
+
+def _try_libraries(landmarker: str) -> tuple[list[str], list[str]]:
+    works = []
+    try:
+        from faceloom.curation._self_test import check_face_network, check_video
+
+        check_video()
+        works.append(_VIDEO)
+        if task_file := models.locate(landmarker).path:
+            check_face_network(task_file)
+            works.append(_FACES)
+    except UserError as error:
+        return works, [str(error)]
+    except Exception as error:  # an import may raise anything
+        return works, [describe_broken("load its libraries", error)]
+    return works, []
 
 
 def _advice(found: Sequence[Gpu]) -> Iterator[str]:
@@ -169,7 +200,7 @@ def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
     }
 
 
-def _print(found: Sequence[Gpu], states: Sequence[ModelState], advice: Sequence[str]) -> None:
+def _print(found: Sequence[Gpu], works: Sequence[str], states: Sequence[ModelState], advice: Sequence[str]) -> None:
     facts = _facts(found)
     packages = [f"{name} {version}" for name, version in facts["packages"].items() if version]
     ready = [state.models for state in states if state.ready]
@@ -183,7 +214,8 @@ def _print(found: Sequence[Gpu], states: Sequence[ModelState], advice: Sequence[
         ("", ""),
         *_expectations(found).items(),
         ("", ""),
-        ("ready", ", ".join(ready) or "no models"),
+        *([("works", ", ".join(works))] if works else []),
+        *([("ready", ", ".join(ready) or "no models")] if states else []),
         *(("missing", f"{each.models}, for {each.needed_by}\n{'':11}{each.get}") for each in states if not each.ready),
         *(("advice", each) for each in advice),
     ):

@@ -293,7 +293,7 @@ class Pool(Generic[ItemT, ResultT]):
         if self._failures_in_row >= _DOOMED:
             raise UserError(
                 f"the last {_DOOMED} items all failed in {suspicion}; they are probably not the problem: fix the cause, "
-                "delete any ledger fragments that contain these failures, and run the same command again"
+                "which `faceloom doctor` may name, and run the same command again; give `build` or `curate` --retry-failed"
             )
 
     def suspect_gpu(self, worker: Worker[ItemT, ResultT], told: str, *, certain: bool) -> None:

@@ -35,6 +35,6 @@ LATER_COLUMNS = pa.schema(
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES,
-        **dict.fromkeys((CUT, TRIED_CUTS), pa.string()),
+        **dict.fromkeys((CUT, TRIED_CUTS, "failed_with"), pa.string()),
     }
 )

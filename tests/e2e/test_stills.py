@@ -151,7 +151,8 @@ def test_a_still_that_has_come_together_with_its_like_is_replaced(out, build):
     assert (prompts(out), rows_of(out)[0]["rule"]) == (first, "nearly_the_same")
 
 
-def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build, monkeypatch):
+@pytest.mark.parametrize("upgraded", [False, True])
+def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build, monkeypatch, upgraded):
     her, check, find = still_of(out, "her.jpg"), Checker.find_room, FrameFinder.find
     update_stills(out / "dataset", Wishes(0), None)
     (out / f"dataset/stills/{her['still_id']}.txt").write_text("xx")
@@ -165,7 +166,11 @@ def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build,
         assert "--retry-failed" in update_stills(out / "dataset", Wishes(2), None).lines[-1]
     failed = {row["source_key"]: row["rule"] for row in rows_of(out, outcome="failed")}
     assert failed == {"her.jpg": "WorkerDied", "astronaut.png": "ZeroDivisionError", "dim.mp4": "ValueError"}
-    update_stills(out / "dataset", Wishes(retry_failed=True), None)
+    update_stills(out / "dataset", Wishes(), None)
+    assert {row["source_key"] for row in rows_of(out, outcome="failed")} == failed.keys()
+    if upgraded:
+        monkeypatch.setattr("faceloom.building._stills.run.identify_installation", lambda: "another")
+    update_stills(out / "dataset", Wishes(retry_failed=not upgraded), None)
     assert not rows_of(out, outcome="failed")
     assert still_of(out, "her.jpg")["sha256"] == her["sha256"]
 

@@ -22,6 +22,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture(autouse=True)
 def cpu_machine(monkeypatch):
     monkeypatch.setattr(machine, "gpus", tuple)
+    monkeypatch.setattr(doctor, "apart", lambda *_: [([], [])])  # see test_broken_installation.py
 
 
 def put(path: Path, data: bytes) -> None:

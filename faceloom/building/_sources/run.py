@@ -23,7 +23,7 @@ from faceloom.building._sources.tables import (
     read_judged,
     stamp_paths,
 )
-from faceloom.curation._revisions import Numbers, find_failed, hash_listed, plan_revision, read_revisions
+from faceloom.curation._revisions import Numbers, find_failed, find_spoilt, hash_listed, plan_revision, read_revisions
 from faceloom.curation.manifest._stamps import MISSING
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import Manifest, open_manifest
@@ -81,7 +81,11 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     barred = _find_barred(taken_down, manifest, with_columns(was, source=listed["source"]), changed)
     barred |= changed & flags(last["taken_down"].is_valid())
     changed &= ~barred
-    failed = find_failed(dataset, manifest, request.limit) if request.retry_failed else []
+    failed = []
+    if request.retry_failed:
+        failed = find_failed(dataset, manifest, request.limit)
+    elif flags(judged["defect"]).any():
+        failed = find_spoilt(dataset, manifest, request.limit)
     revision = plan_revision(dataset, listed["source"].filter(changed).to_pylist(), failed)
     numbers[changed] = len(revisions) + 1
 
@@ -95,7 +99,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     lines += _tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
     lines += _tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
-    if request.retry_failed:
+    if request.retry_failed or failed:
         lines.append(f"trying {counted(len(failed), 'failed clip', grouped=True)} again")
     continues = not is_missing.all() and _continues(listed, judged, missing)
     return Comparison(

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.curation._blame import are_defects
 from faceloom.curation._revisions import Numbers, read_rows
 from faceloom.curation.manifest._stamps import STAMP, read_stamps
 from faceloom.curation.manifest.clips import Manifest
@@ -57,7 +58,7 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
 
     A source is ``stale`` if it changed while it was decided, or is the duplicate of a file that has changed since. It is
     ``scattered`` if it moved while it was decided, and ``failed`` if all rows are. An ``older`` one has its checksum only
-    in the stored analysis, if at all.
+    in the stored analysis, if at all. ``defect`` says that a row has failed by a defect in the code.
     """
     rows = _read_clips(dataset, revisions)
     has_failed, checksums = flags(pc.equal(rows["outcome"], "failed")), rows["file_checksum"]
@@ -74,10 +75,12 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
             "video": strip_audio(checksums),
             "path": pc.index_in(rows["path"], rows["path"]),
             "failed": has_failed,
+            "defect": are_defects(rows["error"]),
             "changing": flags(pc.equal(rows["error"], "SourceChangedError")),
         }
     )
-    counts = [("video", "count_distinct"), ("path", "count_distinct"), ("failed", "all"), ("changing", "any")]
+    counts = [("video", "count_distinct"), ("path", "count_distinct"), ("failed", "all")]
+    counts += [("defect", "any"), ("changing", "any")]
     each = marks.group_by("source", use_threads=False).aggregate([("row", "min"), ("checksum", "max"), *counts])
     each = each.sort_by("row_min")
     first = rows.select([*_OF_SOURCE, "part"]).take(each["row_min"])
@@ -92,6 +95,7 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
         stale=orphaned | flags(each["changing_any"]) | flags(pc.greater(each["video_count_distinct"], 1)),
         scattered=pc.greater(each["path_count_distinct"], 1),
         failed=each["failed_all"],
+        defect=each["defect_any"],
         older=is_older[np.asarray(each["row_min"])],
     )
 

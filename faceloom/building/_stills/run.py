@@ -15,12 +15,14 @@ from rich.console import Console
 from faceloom.building._prompts.stills import caption_stills
 from faceloom.building._stills.needs import MOST_STILLS, Cast, Need
 from faceloom.building._stills.summary import describe_stills
+from faceloom.curation._blame import is_defect
 from faceloom.curation._pipeline.judged import COLUMNS, Finder, Judged
 from faceloom.curation._stills.runner import ALIKE, Job, describe_lane, name_still, run_jobs
 from faceloom.curation._stills.variety import are_alike
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import Caption
 from faceloom.fingerprint import fingerprint
+from faceloom.host._defects import identify_installation
 from faceloom.host._plural import counted
 from faceloom.runtime._runner import unwritable
 from faceloom.shards._format.inventory import has_file
@@ -46,6 +48,8 @@ from faceloom.shards._format.storage import file_names
 
 _SEARCHED, _COMPARED = b"searched", b"compared"
 """In the table's metadata: the stamps of the needs for which nothing more was found, and of the stills that differ."""
+_FAILED_WITH = b"failed_with"
+"""There, too: the id of the installation, if a row has failed by a defect in the code. Another installation tries again."""
 _SAVE_EVERY_S = 60
 
 
@@ -93,13 +97,16 @@ class _Update:
         self._dataset, self._wishes, self._stored = dataset, wishes, read_stills(dataset)
         self._wanted = count_wanted(self._stored) if wishes.stills is None else wishes.stills
         self._cast = Cast(dataset, self._wanted)
-        notes = {} if wishes.retry_failed or not self._wanted else self._stored.schema.metadata or {}
+        notes = self._stored.schema.metadata or {}
+        is_spoilt = _has_defects(self._stored) and notes.get(_FAILED_WITH) != identify_installation().encode()
+        retries = wishes.retry_failed or is_spoilt
+        notes = {} if retries or not self._wanted else notes
         self._searched, self._compared = (set(notes.get(key, b"").decode().split()) for key in (_SEARCHED, _COMPARED))
         current, files = read_replaced(dataset).without(self._cast.people), file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
             for row in (self._follow_sources(current) if self._wanted else ())
-            if (row["file"] in files if row["file"] else not (wishes.retry_failed and row["outcome"] == "failed"))
+            if (row["file"] in files if row["file"] else not (retries and row["outcome"] == "failed"))
         ]
         for row in self._rows:
             if row["file"] and row["rule"] and row["still_id"] not in self._cast.approved:
@@ -185,7 +192,9 @@ class _Update:
             _SEARCHED: " ".join(sorted(self._searched)),
             _COMPARED: " ".join(sorted(self._compared)),
         }
-        return pa.Table.from_pylist(rows, SCHEMA.with_metadata(notes))
+        if _has_defects(table := pa.Table.from_pylist(rows, SCHEMA)):
+            notes[_FAILED_WITH] = identify_installation()
+        return table.replace_schema_metadata(notes)
 
     def _choose(self) -> list[Still]:
         return [row for row in self._cast.judge(self._table()) if not row["left_out"]]
@@ -240,6 +249,10 @@ class _Update:
         found = Finder(self._dataset).find(rows, [row["part"] for row in rows])
         sources = {row["clip_id"]: source for row, source in zip(rows, found, strict=True)}
         return {lane: sources[clip] for lane, clip in clips.items()}
+
+
+def _has_defects(rows: pa.Table) -> bool:
+    return any(map(is_defect, rows["rule"].filter(pc.equal(rows["outcome"], "failed")).unique().to_pylist()))
 
 
 def _stamp(stills: Sequence[Still]) -> str:
