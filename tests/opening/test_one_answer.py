@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pyarrow as pa
@@ -114,6 +116,15 @@ def test_the_example_of_the_readme_gives_what_training_gets(capsys):
     (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
     exec(example, {})  # noqa: S102
     assert re.fullmatch(r"\(49, 478, 3\) a man in a car p\w+\n", capsys.readouterr().out)
+
+
+def test_the_stream_of_the_guide_runs_with_the_workers_of_any_python(talks):
+    """From Python 3.14 on, workers are no forks of the script."""
+    example = re.search(r"```python\n(.*?)```", (ROOT / "docs/guides/reading.md").read_text(), re.S)[1]
+    start = "import multiprocessing\nmultiprocessing.set_start_method('spawn', force=True)\n"
+    Path("train.py").write_text(start + example.replace("s3://datasets/talks", str(talks)))
+    ended = subprocess.run([sys.executable, "train.py"], capture_output=True, text=True)
+    assert ended.stdout == "torch.Size([1, 49, 480, 720, 3]) ('zxq, a man in a car',)\n", ended.stderr
 
 
 WHO = {"a": "anna", "b": "anna", "copy of a": "anna", "c": "bo", "d": "bo", "e": "cy"}
