@@ -1,4 +1,4 @@
-"""A trainer that only reads datasets needs the packages that docs/start/installing.md names for it, and no other."""
+"""The smaller installations of docs/start/installing.md have all that a trainer or an auditor needs."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from tests.shards.conftest import build_dataset
 from tests.shards.layered import add_latents
 
 ROOT = Path(__file__).parents[2]
-PROGRAM = """
+WITHOUT = """
 import json, sys
 from importlib.abc import MetaPathFinder
 
@@ -27,7 +27,8 @@ class NotInstalled(MetaPathFinder):
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
 sys.meta_path.insert(0, NotInstalled())
-
+"""
+READING = """
 from torch.utils.data import DataLoader
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
@@ -55,6 +56,19 @@ for package, call in {"duckdb": lambda: talks.samples(where="true"), "webdataset
         sys.exit(f"{package} is there: {call()}")
     except UserError as error:
         assert f"pip install {package}" in str(error)
+"""
+AUDITING = """
+from faceloom import cli
+from faceloom.host import _defects
+import faceloom._review.server
+
+_defects.version = lambda name: None if name in NotInstalled.names else "1"
+clip = faceloom.open(sys.argv[1]).samples()["clip_id"][0].as_py()
+for command, *more in (["status"], ["explain", clip], ["people"], ["audit"], ["verify"], ["encode"]):
+    try:
+        cli.main([command, sys.argv[1], *more])
+    except SystemExit as end:
+        assert end.code == (2 if command == "encode" else 0), command
 """
 
 
@@ -94,10 +108,19 @@ def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
     ]
     assert {"cv2", "ray", "av", "typer"} <= set(absent)
     read = subprocess.run(
-        [sys.executable, "-c", PROGRAM, dataset, json.dumps(absent), tmp_path / "reviewed"],
+        [sys.executable, "-c", WITHOUT + READING, dataset, json.dumps(absent), tmp_path / "reviewed"],
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=False,
     )
     assert read.returncode == 0, read.stderr
+
+
+def test_an_auditor_needs_no_torch(tmp_path):
+    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    absent = re.search(r"--excludes <\(printf \S+ (.*)\)", (ROOT / "docs/start/installing.md").read_text("utf-8"))[1]
+    line = [sys.executable, "-c", WITHOUT + AUDITING, "reviewed", json.dumps(absent.split())]
+    ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True)
+    assert ended.returncode == 0, ended.stderr
+    assert "error: this command needs the module torch, which is not installed" in ended.stderr
