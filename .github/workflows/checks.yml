@@ -23,12 +23,12 @@ jobs:
       matrix:
         command: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[".ci/run"]' || '["make test-slow", "make test-lowest"]') }}
+          && '[".ci/run"]' || '["make test-slow", "make test-lowest", "make test-newest"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # As root on Debian, make installs the system packages itself.
     container:
-      image: python:3.11-bookworm
+      image: python:${{ matrix.command == 'make test-newest' && '3.14' || '3.11' }}-bookworm
       # Ray keeps its objects in /dev/shm. Tests kill drivers, so an init process must reap the workers.
       options: --init --shm-size 8g
       volumes:
@@ -40,3 +40,63 @@ jobs:
         with:
           persist-credentials: false
       - run: ${{ matrix.command }}
+
+  pinned:
+    name: make test-quick, ${{ matrix.python }}, ${{ matrix.system }}
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [ubuntu-24.04, ubuntu-24.04-arm]
+        python: ["3.11", "3.12", "3.13", "3.14"]
+        exclude:
+          - { system: ubuntu-24.04, python: "3.11" } # .ci/run has all tests
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 60
+    container:
+      image: python:${{ matrix.python }}-bookworm
+      options: --init --shm-size 8g
+      volumes:
+        - /usr/local/lib/android:/android
+    steps:
+      - name: Make room for PyTorch and the models
+        run: find /android -mindepth 1 -delete
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: make test-quick PYTHON=python${{ matrix.python }}
+
+  # The test suite needs Linux, so this job does what a user would.
+  installed:
+    name: pip install, ${{ matrix.python }}, ${{ matrix.system }}
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025, ubuntu-24.04-arm]
+        python: >-
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
+          && '["3.14"]' || '["3.11", "3.12", "3.13", "3.14"]') }}
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 60
+    env:
+      FACELOOM_THIRD_PARTY_MODELS: "1"
+    steps:
+      - name: Clone without symbolic links, as most users of Windows do
+        if: runner.os == 'Windows'
+        run: git config --global core.symlinks false
+      - name: Install what OpenCV needs
+        if: runner.os == 'Linux'
+        run: sudo apt-get update -q && sudo apt-get install -qy libgl1 libglib2.0-0
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install --no-cache-dir .
+      - run: faceloom --help
+      - run: python tests/systems/check.py
+      - name: Build a dataset
+        if: runner.os != 'Windows'
+        run: |
+          faceloom models fetch
+          python -P tests/systems/first_build.py

@@ -4,6 +4,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 import tarfile
@@ -32,7 +33,7 @@ def run(*arguments):
         try:
             cli.main(arguments)
         except SystemExit as end:
-            return end.code, out.getvalue()
+            return end.code, re.sub(r"\x1b\[[\d;]*m", "", out.getvalue())  # on GitHub, Typer colours it
 
 
 def check_commands(command, *words):
