@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from faceloom._compat.names import install
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 install()
 

@@ -15,6 +15,7 @@ NOT_KEPT = {
     "610a4ae": set(),
     "70fac04": set(),
     "c807b59b": set(),
+    "ab7da1a0": set(),
 }
 """The releases contradict each other here. docs/project/upgrading.md has the upgrade steps."""
 
