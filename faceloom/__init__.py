@@ -4,11 +4,16 @@ Start with :func:`build` to make a dataset, or with :func:`open` to read one.
 """
 
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from faceloom._compat.names import install
 
 __version__ = "0.3.0"
+
+# A clone without symbolic links has text files in their place. The packages lie one folder up.
+if Path(__file__).with_name("shards").is_file():
+    __path__.append(str(Path(__file__).parents[1]))
 
 install()
 

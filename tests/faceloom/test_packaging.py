@@ -62,6 +62,12 @@ def test_a_clone_without_links_gives_the_same_wheel_also_through_its_source_arch
     assert in_wheel(unpack_source(without_links, tmp_path)) == in_wheel(ROOT)
 
 
+def test_a_clone_without_links_can_be_imported_in_place_as_an_editable_installation_does(without_links):
+    program = f"import importlib\nfor name in {LINKED}: print(importlib.import_module('faceloom.' + name).__file__)"
+    found = subprocess.check_output([sys.executable, "-c", program], cwd=without_links, env={}, text=True)
+    assert found.splitlines() == [str(without_links / name / "__init__.py") for name in LINKED]
+
+
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory) -> Path:
     """A folder that holds Faceloom as an installed wheel does."""
