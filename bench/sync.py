@@ -162,7 +162,7 @@ def print_row(videos: Sequence[Video], fits: Sequence[LipSync], length_s: float)
             foreign = [talk.sound for other, talk in talks if other is not video]
             chosen = random.permutation(len(foreign))[:STRANGERS]
             strange.extend(others.delay(lips, foreign[at]).gain for at in chosen)
-    if not own or not strange:
+    if not errors or not strange:
         print(f"{length_s:4.0f} s{len(own):9}")
         return
     above = np.array(own)[:, None] > np.array(strange)
