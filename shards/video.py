@@ -10,7 +10,7 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.host._pyav import ANY_TAGS
+from faceloom.host._pyav import open_input
 from faceloom.shards._reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
@@ -46,7 +46,7 @@ def _decode_some(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]
 
 @contextmanager
 def _opened(video: bytes) -> Iterator[av.VideoStream]:
-    with av.open(io.BytesIO(video), "r", format="mp4", options=_LIMITS, **ANY_TAGS) as container:
+    with open_input(io.BytesIO(video), _LIMITS, "mp4") as container:
         if not container.streams.video:
             raise av.InvalidDataError(0, "it has no video stream")
         yield container.streams.video[0]

@@ -20,7 +20,7 @@ import av
 from faceloom.curation.footage._damage.strays import drop_strays
 from faceloom.curation.footage._timeline import Jumps, Recording, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
-from faceloom.host._pyav import ANY_TAGS
+from faceloom.host._pyav import open_input
 
 MAX_PIXELS = 8192 * 4352
 """Maximum number of pixels in one picture: 8K, with some room. A header of a few bytes can ask for a thousand times as much
@@ -60,7 +60,7 @@ def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av
     # An absolute path cannot begin with the name of a protocol: a file called "concat:a|b" is one file.
     absolute = os.path.abspath(path)  # noqa: PTH100 - links are not resolved
     options = _OPTIONS | DECODER_OPTIONS | (_SALVAGING if salvage else {}) | ({} if decode else _UNDECODED)
-    container = av.open(absolute, "r", options=options, **ANY_TAGS)
+    container = open_input(absolute, options)
     if not decode and container.format.name in _HEADERLESS:
         container.close()
         raise ValueError(f"{path} has no header that lists its streams")
@@ -69,7 +69,7 @@ def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av
 
 def _open_stream(stream: BinaryIO) -> av.container.InputContainer:
     """Like :func:`open_footage`, for a file that is read by ranges."""
-    return av.open(stream, "r", options=_OPTIONS | DECODER_OPTIONS, **ANY_TAGS)
+    return open_input(stream, _OPTIONS | DECODER_OPTIONS)
 
 
 def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:

@@ -4,9 +4,16 @@ From 19 on, rates, time bases and aspect ratios are ``AVRational`` and not ``Fra
 None. So test them for truth, never against None.
 """
 
-from typing import Any
+from typing import Any, BinaryIO
 
 import av
 
-ANY_TAGS: dict[str, Any] = {"metadata_errors": "replace"} if int(av.__version__.partition(".")[0]) < 19 else {}
-"""Arguments with which ``av.open`` accepts tags that are not UTF-8. PyAV 19 always does, and gives them as surrogates."""
+_ANY_TAGS: dict[str, Any] = {"metadata_errors": "replace"} if int(av.__version__.partition(".")[0]) < 19 else {}
+
+
+def open_input(
+    file: str | BinaryIO, options: dict[str, str], demuxer: str | None = None
+) -> av.container.InputContainer:
+    """``av.open`` for reading. Tags need not be UTF-8: other bytes become U+FFFD, or surrogates from PyAV 19 on."""
+    container: av.container.InputContainer = av.open(file, "r", format=demuxer, options=options, **_ANY_TAGS)
+    return container
