@@ -38,6 +38,22 @@ def done(result: tuple[int, str, str]) -> str:
     return told
 
 
+def files(folder, pattern="*"):
+    found = (path for path in folder.rglob(pattern) if path.is_file() and "telemetry" not in path.parts)
+    return {path.relative_to(folder): path.read_bytes() for path in found}
+
+
+def assert_same_export(made: Path, released: Path) -> None:
+    found, expected = files(made), files(released)
+    since_ab7da1a0 = {Path("README.md"), Path("relocate.py"), Path("faceloom-places.json")}
+    assert found.keys() == expected.keys() | since_ab7da1a0
+    for name in expected:
+        if name.suffix == ".mp4":
+            assert alike(decode_video(found[name]), decode_video(expected[name]), 0.1), name
+        elif name.suffix in (".txt", ".png", ".jpg"):
+            assert found[name] == expected[name], name
+
+
 def assert_same_content(made: Path, released: Path, layer: str) -> None:
     """Of the one sample of part 1, which the release made, too."""
     expected, found = sample(released, layer), sample(made, layer)

@@ -41,13 +41,13 @@ _CLIPS = {
 _COLUMNS = "source_key, clip_id, caption, caption_from, person, person_name, copy_of, person_group, left_out, score"
 
 
-def read_answers(dataset: Path) -> dict:
+def read_answers(dataset: Path, columns: str = _COLUMNS) -> dict:
     """What SQL, the readers and exports get."""
     readers = {
         name: ShardedDataset(dataset, ["meta.json"], leave_out=name == "training") for name in ("plain", "training")
     }
     return {
-        "ledger": ask(dataset, f"SELECT {_COLUMNS} FROM ledger ORDER BY 1").as_json(),  # noqa: S608
+        "ledger": ask(dataset, f"SELECT {columns} FROM ledger ORDER BY 1").as_json(),  # noqa: S608
         "prompts": [caption_texts(dataset, part, []) for part in range(DatasetRecord.load(dataset).manifest.blocks)],
         "digests": [reader.digest for reader in readers.values()],
         **{name: [sample["meta.json"]["source_key"] for sample in reader] for name, reader in readers.items()},

@@ -1,4 +1,4 @@
-"""The builds that 70fac04 and c807b59b left; the first has no stored analysis. ``make_builds.py`` made them.
+"""The builds that releases left; that of 70fac04 has no stored analysis. ``make_builds.py`` made them.
 
 Where a test says that content has changed, and it was meant to, see ``test_released.py``.
 """
@@ -13,10 +13,9 @@ from faceloom.curation.captions.store import caption_texts
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index
-from faceloom.shards.video import decode_video
 from tests import fetched
 from tests.archives import unpack
-from tests.released.content import alike, assert_same_content, done
+from tests.released.content import assert_same_content, assert_same_export, done, files
 from tests.released.make_builds import BUILD, FOOTAGE
 from tests.shards.decided import decide, dropped
 
@@ -24,7 +23,7 @@ FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
 DATASET = FINISHED / "dataset"
 
 
-@pytest.fixture(autouse=True, params=["70fac04", "c807b59b"])
+@pytest.fixture(autouse=True, params=["70fac04", "c807b59b", "ab7da1a0"])
 def _unpacked(request, tmp_path, monkeypatch):
     """Into the working folder, since the manifest names the footage by a relative path."""
     unpack(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)
@@ -34,11 +33,6 @@ def _unpacked(request, tmp_path, monkeypatch):
 
 def rows(dataset):
     return {row["source_key"]: row for row in read_ledger(dataset).to_pylist()}
-
-
-def files(folder, pattern="*"):
-    found = (path for path in folder.rglob(pattern) if path.is_file() and "telemetry" not in path.parts)
-    return {path.relative_to(folder): path.read_bytes() for path in found}
 
 
 def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_inventory_and_sources(run):
@@ -136,14 +130,5 @@ def test_an_unfinished_build_ends_as_the_release_ended_it(run, task_file):
     decided = ["clip_id", "outcome", "rule"]
     assert read_ledger(dataset, decided) == read_ledger(DATASET, decided)
 
-    exported, expected = files(UNFINISHED / "export"), files(FINISHED / "export")
-    assert {str(name) for name in exported.keys() ^ expected.keys()} == {
-        "README.md",
-        "relocate.py",
-        "faceloom-places.json",
-    }
-    for name in expected:
-        if name.suffix == ".mp4":
-            assert alike(decode_video(exported[name]), decode_video(expected[name]), 0.1), name
-        elif name.suffix == ".txt":
-            assert exported[name] == expected[name]
+    assert not (dataset / "clips-in-progress").exists()
+    assert_same_export(UNFINISHED / "export", FINISHED / "export")

@@ -15,10 +15,10 @@ from faceloom.curation.audit.sql import ask
 from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
-from tests.released.content import done
+from tests.released.content import done, files
 from tests.released.make_builds import FOOTAGE
 from tests.released.make_reviewed import REVIEWED, TRAIN, read_answers
-from tests.released.test_builds import files, rows
+from tests.released.test_builds import rows
 from tests.training.tiny import WEIGHTS
 
 BUILT, DATASET = Path("reviewed"), Path("reviewed/dataset")
