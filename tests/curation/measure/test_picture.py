@@ -115,7 +115,8 @@ def enlarge(frames, lines, method=cv2.INTER_CUBIC):
     ("lines", "method"), [(180, cv2.INTER_LINEAR), (240, cv2.INTER_LANCZOS4), (360, cv2.INTER_CUBIC)]
 )
 def test_an_enlarged_video_is_judged_as_its_original(frames, measure_source, lines, method):
-    found = measure_source(enlarge(frames, lines, method))
+    # At crf 20 the mirror's lead is as small as the threshold, so the encoder's noise would decide.
+    found = measure_source(enlarge(frames, lines, method), crf=12)
     assert (found["picture_enlargement"], found["picture_upscale"]) == pytest.approx((720 / lines, 480 / lines), 0.01)
     broken = first_failure(found, Recipe().settings())
     assert (broken and broken.rule) == ("picture_enlarged" if lines < 320 else None)
