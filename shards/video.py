@@ -32,7 +32,8 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
             converter = VideoReformatter()  # each frame would make its own, with a thread for each core
             return np.stack([_rgb(frame, converter) for frame in _frames(stream, _MAX_FRAMES)])
         # decord has no limits, and guesses the format from the first bytes.
-        if video[4:8] != b"ftyp" or not stream.codec_context or not 0 < stream.width * stream.height <= _MAX_PIXELS:
+        codec = stream.codec_context
+        if video[4:8] != b"ftyp" or not codec or not 0 < codec.width * codec.height <= _MAX_PIXELS:
             raise av.InvalidDataError(0, "it is not an MP4 with pictures of at most 8K")
         return _with_decord(video)
 
@@ -53,7 +54,7 @@ def _opened(video: bytes) -> Iterator[av.VideoStream]:
 
 
 def _frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
-    stream.thread_count = 1
+    stream.codec_context.thread_count = 1
     stream.codec_context.options = {"max_pixels": _LIMITS["max_pixels"]}
     return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), most)
 
@@ -83,9 +84,9 @@ def encode_video(frames: Iterable[np.ndarray], fps: int, crf: int = 18) -> bytes
     first = next(frames)
     with av.open(buffer, "w", format="mp4") as container:
         stream = container.add_stream("libx264", rate=fps)
-        stream.height, stream.width = first.shape[:2]
-        stream.pix_fmt = "yuv420p"
-        stream.options = {"crf": str(crf), "preset": "veryfast"}
+        stream.codec_context.height, stream.codec_context.width = first.shape[:2]
+        stream.codec_context.pix_fmt = "yuv420p"
+        stream.codec_context.options = {"crf": str(crf), "preset": "veryfast"}
         for pixels in itertools.chain([first], frames):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")))
         container.mux(stream.encode(None))

@@ -11,7 +11,7 @@ _CONSTRAINTS = Path(__file__).parents[1] / "constraints.txt"
 
 
 def _is_pinned(package: str) -> bool:
-    """False under ``make test-lowest``."""
+    """False under ``make test-lowest``, and mostly under ``make test-newest``."""
     return f"{package}=={version(package).partition('+')[0]}" in _CONSTRAINTS.read_text().split()
 
 
@@ -22,6 +22,7 @@ def is_expected(reason: str) -> bool:
         "only root can mount|the right to make namespaces|root can write anywhere": True,
         "fake CUDA is for machines without a GPU": True,
         "fake CUDA knows the private parts": not _is_pinned("torch"),
+        "this PyAV reads AMR": not _is_pinned("av"),
         "needs OpenCV 5": not _is_pinned("opencv-python"),
         "this Ray keeps its own agent": not _is_pinned("ray"),
         "module 'datasets' has __version__": not _is_pinned("datasets"),

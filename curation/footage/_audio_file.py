@@ -37,7 +37,7 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
             f"lasts {seconds:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"
         )
     with open_footage(probed.path) as container:
-        is_extract = is_beside and any(track.rate > rate for track in tracks_of(container))
+        is_extract = is_beside and any(track.codec_context.rate > rate for track in tracks_of(container))
     file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
     return replace(probed, has_audio=True, _audio_file=file)
 
@@ -61,4 +61,4 @@ def _timing(path: str) -> tuple[float, float, int]:
             if packet.pts is not None:
                 end = max(end, packet.pts + (packet.duration or 0))
         tick_s = float(track.time_base or 0)
-        return start * tick_s, (end - start) * tick_s, track.rate
+        return start * tick_s, (end - start) * tick_s, track.codec_context.rate

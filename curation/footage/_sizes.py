@@ -78,7 +78,7 @@ class SizeWatch:
         """Each size with the number of its first packet."""
         stated = self._stream.sample_aspect_ratio or None
         first = self._decoded(*self._first) if self._first and self._changes else None
-        first = first or (self._stream.width, self._stream.height, stated)
+        first = first or (self._stream.codec_context.width, self._stream.codec_context.height, stated)
         sizes: list[tuple[int, Stored]] = []
         for number, (width, height, aspect) in [(0, first), *self._changes]:
             # What a container states overrules the first header. Broadcasts state nothing themselves.

@@ -80,7 +80,7 @@ def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:
     best = container.streams.best("video")
     stream = best if isinstance(best, av.VideoStream) and best in moving else moving[0]
     if stream.codec_context is not None:
-        stream.thread_count = 1
+        stream.codec_context.thread_count = 1
         stream.codec_context.options = DECODER_OPTIONS
     return stream
 

@@ -105,8 +105,8 @@ class Mp4Writer:
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
         self._container = av.open(target, "w", format="mp4", options=options)
         self._video = self._container.add_stream("libx264", rate=self._rate)
-        self._video.pix_fmt = "yuv420p"
-        self._video.options = {"crf": str(crf), "preset": preset, "x264-params": _X264_PARAMS}
+        self._video.codec_context.pix_fmt = "yuv420p"
+        self._video.codec_context.options = {"crf": str(crf), "preset": preset, "x264-params": _X264_PARAMS}
         self._video.codec_context.thread_count = 1
         self._video.codec_context.colorspace = _BT601
         self._video.codec_context.color_primaries = _BT601
@@ -121,14 +121,14 @@ class Mp4Writer:
         if len(self._pending):
             layout = "mono" if len(self._pending) == 1 else "stereo"
             self._audio = self._container.add_stream("aac", rate=sound_rate, layout=layout)
-            self._audio.options = {"aac_coder": "fast"} if quick else {}
+            self._audio.codec_context.options = {"aac_coder": "fast"} if quick else {}
             self._audio.codec_context.flags |= av.codec.context.Flags.bitexact
 
     def add(self, pixels: np.ndarray | av.VideoFrame) -> None:
         """Add the next frame, which may also be ``yuv420p`` in BT.601. All frames have the size of the first."""
         frame = self._converter.reformat(_as_frame(pixels), format="yuv420p", threads=1)
         if not self._frames:
-            self._video.height, self._video.width = frame.height, frame.width
+            self._video.codec_context.height, self._video.codec_context.width = frame.height, frame.width
         frame.pts, frame.time_base = self._frames, 1 / self._rate
         self._container.mux(self._video.encode(frame))
         self._frames += 1
@@ -158,7 +158,7 @@ class Mp4Writer:
             if not samples.shape[1]:
                 break
             block = av.AudioFrame.from_ndarray(
-                np.ascontiguousarray(samples), format="fltp", layout=self._audio.layout.name
+                np.ascontiguousarray(samples), format="fltp", layout=self._audio.codec_context.layout.name
             )
             block.sample_rate, block.pts = self._sound_rate, self._samples
             block.time_base = Fraction(1, self._sound_rate)

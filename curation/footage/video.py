@@ -197,8 +197,8 @@ def skim(path: str) -> tuple[int, int, np.ndarray]:
             ]
             _refuse_incomplete(container, path, packets, promised)
             shown = [packet for packet in packets if not packet.is_discard]
-            if shown and stream.width:
-                return stream.width, stream.height, _times(shown, stream, container.format.name)[0]
+            if shown and (codec := stream.codec_context).width:
+                return codec.width, codec.height, _times(shown, stream, container.format.name)[0]
     except ValueError:  # the format has no header
         pass
     probed = probe(path)

@@ -334,6 +334,6 @@ def _read_height_px(path: str) -> int | None:
 
     try:
         with open_footage(path) as container:
-            return int(container.streams.video[0].height)
+            return int(container.streams.video[0].codec_context.height)
     except (av.FFmpegError, OSError, IndexError, ValueError):
         return None

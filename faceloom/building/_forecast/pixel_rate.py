@@ -43,6 +43,6 @@ def pixel_rate(path: str) -> float | None:
             if stream is None or stream.codec_context is None:
                 return None
             rates = [rate for rate in (stream.average_rate, stream.guessed_rate) if rate and rate <= _MOST_FPS]
-            return float(stream.width * stream.height * rates[0]) if rates else None
+            return float(stream.codec_context.width * stream.codec_context.height * rates[0]) if rates else None
     except (*FAULTS, UserError):
         return None

@@ -230,8 +230,8 @@ def test_text_that_is_not_utf_8_is_nothing_against_a_file(tmp_path):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(pixels, format="rgb24")))
         container.mux(stream.encode(None))
     path.write_bytes(path.read_bytes().replace(b"TTTTTTTT", b"caf\xe9\xff\xfe\x80\x81"))
-    with pytest.raises(UnicodeDecodeError):
-        av.open(str(path))
+    with open_footage(str(path)) as container:
+        assert container.metadata["title"].encode("ascii", "replace") == b"caf?????"
     assert len(probe(str(path)).pts_s) == len(FRAMES)
 
 

@@ -409,6 +409,8 @@ def test_a_clip_is_the_same_however_it_was_saved(
     how = dict(way.how)
     sound = clicks(COUNT / RATE, [CLICK_S], how.get("sound_rate", 48_000)).repeat(how.pop("channels", 1), axis=0)
     how |= {"sound": None if how.pop("silent", False) else sound}
+    if how.get("sound_codec") == "libopencore_amrnb" and "libopencore_amrnb" not in av.codecs_available:
+        pytest.skip("this PyAV reads AMR, but cannot write it")
     path = way.edit(write(tmp_path / way.file, way.stored(clip), **how))
 
     probed = probe(str(path))
