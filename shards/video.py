@@ -86,7 +86,8 @@ def encode_video(frames: Iterable[np.ndarray], fps: int, crf: int = 18) -> bytes
         stream = container.add_stream("libx264", rate=fps)
         stream.codec_context.height, stream.codec_context.width = first.shape[:2]
         stream.codec_context.pix_fmt = "yuv420p"
-        stream.codec_context.options = {"crf": str(crf), "preset": "veryfast"}
+        # With AVX-512, x264's result otherwise depends on what its memory held before.
+        stream.codec_context.options = {"crf": str(crf), "preset": "veryfast", "x264-params": "cpu-independent=1"}
         for pixels in itertools.chain([first], frames):
             container.mux(stream.encode(av.VideoFrame.from_ndarray(np.ascontiguousarray(pixels), format="rgb24")))
         container.mux(stream.encode(None))
