@@ -6,6 +6,7 @@ hash seed. So tests of imports and of kills use fresh interpreters.
 """
 
 import atexit
+import ctypes
 import fcntl
 import gc
 import io
@@ -37,6 +38,7 @@ _IMPORTED = (
 _READ_AT_START = ("HF_", "HOME", "XDG_", "LANG", "LC_", "GLIBC_TUNABLES", "PYTHONHASHSEED", "PYTHONIOENCODING")
 """A process in which these variables differ from the server's gets no fork."""
 _MOST_FILES = 200
+_PIDFD_OPEN = 434  # Pythons that are built for old kernels, such as conda-forge's, lack os.pidfd_open
 
 
 @pytest.fixture
@@ -82,7 +84,7 @@ def serve(listener: socket.socket) -> None:
         if not request or _read_at_start(request[2]) != own:
             client.close()
         elif fork := os.fork():
-            running[os.pidfd_open(fork)] = fork, client
+            running[ctypes.CDLL(None).syscall(_PIDFD_OPEN, fork, 0)] = fork, client
             with suppress(ConnectionError):
                 client.send(b"%d" % fork)
         else:

@@ -20,7 +20,7 @@ gc.set_threshold(10_000, 10, 30)
 
 @atexit.register
 def _skip_the_last_collection() -> None:
-    if "duckdb" in sys.modules:
-        gc.unfreeze()  # it prints a warning for each of its objects that is left
+    if {"duckdb", "triton"} & sys.modules.keys():
+        gc.unfreeze()  # they print a warning for each of their objects that is left
     else:
         gc.freeze()
