@@ -4,11 +4,11 @@ import pickle
 from collections.abc import Callable
 from typing import TypeVar
 
-import torch
-from torch import Tensor, nn
+from torch import nn
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
+from faceloom.weights._state_dicts import load_state_dict
 
 ModuleT = TypeVar("ModuleT", bound=nn.Module)
 
@@ -21,9 +21,9 @@ def load_into(module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lamb
     """
     file = location(file)
     try:
-        tensors: dict[str, Tensor] = torch.load(file, map_location="cpu", weights_only=True)
+        tensors = load_state_dict(file)
         module.load_state_dict({name: tensor for name, tensor in tensors.items() if not skip(name)})
-    except (RuntimeError, OSError, EOFError, pickle.UnpicklingError, AttributeError, TypeError) as error:
+    except (RuntimeError, OSError, EOFError, pickle.UnpicklingError, AttributeError, TypeError, ValueError) as error:
         reason = " ".join(str(error).split())[:200]
         raise UserError(f"{file} does not hold the weights of {type(module).__name__} ({reason}); replace it") from None
     return module

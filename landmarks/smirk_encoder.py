@@ -19,6 +19,7 @@ from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.smirk_crop import cut, face_crop
 from faceloom.landmarks.smirk_motion import EYELIDS, JAW, PARAMETERS, SHAPE, SmirkMotion
 from faceloom.storage.location import AnyPath, location
+from faceloom.weights._state_dicts import load_state_dict
 
 _POSE_AND_CAMERA = 6
 _PREFIX = "smirk_encoder."  # the checkpoint also contains SMIRK's generator
@@ -119,7 +120,7 @@ class _Network(nn.Module):
 
 def _load(network: nn.Module, checkpoint: Path) -> None:
     try:
-        stored = torch.load(checkpoint, map_location="cpu", weights_only=True)
+        stored = load_state_dict(checkpoint)
         weights = {name.removeprefix(_PREFIX): w for name, w in stored.items() if name.startswith(_PREFIX)}
     except Exception as error:  # torch.load passes on its readers' errors: RuntimeError, EOFError, UnpicklingError, ...
         raise UserError(

@@ -15,6 +15,7 @@ from faceloom.curation._audio.lip_sync import Delay
 from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._audio.syncnet_input import PICTURES_PER_S, cepstrum
 from faceloom.errors import UserError
+from faceloom.weights._state_dicts import load_state_dict
 
 _SEEN, _HEARD = 5, 20  # pictures, and pieces of sound, that are compared with each other: 0.2 s
 _HEARD_PER_PICTURE = 4
@@ -49,7 +50,7 @@ class SyncNet:
 
     def __init__(self, file: Path) -> None:
         try:
-            stored = torch.load(file, map_location="cpu", weights_only=True)
+            stored = load_state_dict(file)
             self._weights = dict(_merged(stored))
         except (
             Exception

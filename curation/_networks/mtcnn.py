@@ -15,6 +15,7 @@ from torch import Tensor
 from torchvision.ops import nms
 
 from faceloom.landmarks.landmarker import Box
+from faceloom.weights._state_dicts import load_state_dict
 
 _FACTOR = 0.709  # between scales of the pyramid; halves the area
 _THRESHOLDS = (0.6, 0.7, 0.7)
@@ -28,9 +29,7 @@ class Mtcnn:
     """The detector of one process, on the CPU."""
 
     def __init__(self, proposals: Path, refinement: Path, output: Path) -> None:
-        self._nets = [
-            torch.load(file, map_location="cpu", weights_only=True) for file in (proposals, refinement, output)
-        ]
+        self._nets = [load_state_dict(file) for file in (proposals, refinement, output)]
 
     @torch.inference_mode()
     def detect(self, frame: np.ndarray, min_face_px: float, min_score: float) -> list[tuple[float, Box]]:

@@ -46,13 +46,14 @@ def load_raft(model: str, weights: Path) -> Any:
 
     Every parameter must match by name and shape; otherwise :class:`UserError` names the first that does not.
     """
-    import torch
     from torchvision.models import optical_flow
+
+    from faceloom.weights._state_dicts import load_state_dict
 
     size = model.removesuffix("-torchvision")
     builder = {"raft-small": optical_flow.raft_small, "raft-large": optical_flow.raft_large}[size]
     raft = builder(weights=None, progress=False).eval()
-    stored = torch.load(weights, map_location="cpu", weights_only=True)
+    stored = load_state_dict(weights)
     renamed = {new: value for old, value in stored.items() if (new := torchvision_name(old)) is not None}
     wanted_shapes = {name: tuple(value.shape) for name, value in raft.state_dict().items()}
     found_shapes = {name: tuple(value.shape) for name, value in renamed.items()}

@@ -325,10 +325,10 @@ def _sha256(path: Path) -> str:
 @functools.cache
 def _tensors_sha256(path: Path, sha256: str) -> str:  # noqa: ARG001 - a changed file has a new key
     """Over the names, shapes and values of a state dict, without its counts of batches, which inference does not read."""
-    import torch
+    from faceloom.weights._state_dicts import load_state_dict
 
     digest = hashlib.sha256()
-    for name, value in sorted(torch.load(path, map_location="cpu", weights_only=True).items()):
+    for name, value in sorted(load_state_dict(path).items()):
         if not name.endswith("num_batches_tracked"):
             digest.update(f"{name} {value.dtype} {tuple(value.shape)}".encode())
             digest.update(value.detach().numpy().tobytes())
