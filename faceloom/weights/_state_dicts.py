@@ -46,7 +46,7 @@ def _read_old_format(data: bytes) -> Any:
         raise pickle.UnpicklingError("the values of some tensors are missing")
     for key in keys:
         storage, count = storages[key], int.from_bytes(stream.read(8), "little")
-        if count != len(storage) or stream.readinto(storage.view(torch.uint8).numpy()) != storage.nbytes:
+        if count != len(storage) or stream.readinto(storage.view(torch.uint8).numpy().data) != storage.nbytes:
             raise pickle.UnpicklingError("the file is damaged or cut short")
     return tensors
 

@@ -64,7 +64,7 @@ import faceloom._review.server
 
 _defects.version = lambda name: None if name in NotInstalled.names else "1"
 clip = faceloom.open(sys.argv[1]).samples()["clip_id"][0].as_py()
-for command, *more in (["status"], ["explain", clip], ["people"], ["audit"], ["verify"], ["encode"]):
+for command, *more in (["status"], ["explain", clip], ["people"], ["audit", "--out=a.html"], ["verify"], ["encode"]):
     try:
         cli.main([command, sys.argv[1], *more])
     except SystemExit as end:
