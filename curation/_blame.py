@@ -8,7 +8,7 @@ from faceloom.curation.footage.video import VideoError
 
 BAD_FILES = frozenset(kind.__name__ for kind in VideoError.__subclasses__())
 _NO_DEFECTS = BAD_FILES | {
-    *(FetchError.__name__, "DamageError", "OSError"),
+    *(VideoError.__name__, FetchError.__name__, "DamageError", "OSError"),
     *("WorkerDied", "NodeLost", "DeadlineExceeded", "MemoryError", "MemoryLimitError", "OutOfMemoryError"),
 }
 

@@ -73,7 +73,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if reasons.keys() & {LISTENS, OVERLAPS}:
         yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
     yield from failure_lines(failed, "source_key")
-    if failed and all(is_refused(row["stage"], row["error"]) for row in failed):
+    if failed and all(is_refused(row["stage"], row["error"], counts["exported"] > 0) for row in failed):
         fixed = "the cause is fixed" if any(is_defect(row["error"]) for row in failed) else "the files are back"
         yield f"once {fixed}, run the same command again"
     elif failed:

@@ -82,6 +82,15 @@ def test_a_copy_stands_in_for_a_better_clip_that_fails(tmp_path):
     assert export(tmp_path / "set")[0] == {*ids(CAMERA)}
 
 
+@pytest.mark.parametrize(("failing", "tries_again"), [([CAMERA], False), ([CAMERA, OTHER], True)])
+def test_a_defect_is_no_verdict_while_nothing_is_exported(tmp_path, failing, tries_again):
+    arguments = built(tmp_path / "set", CAMERA, OTHER), tmp_path / "export", "diffsynth", 17, "a person"
+    runner, failure = Pretending(prepare(*arguments), lambda _: None), Failure("cut", "TypeError", "it broke")
+    runner._cut = lambda clip: Cut(clip, failure if clip.clip_id in ids(*failing) else None)
+    runner.run({})
+    assert prepare(*arguments).finished != tries_again
+
+
 def test_a_copy_stands_in_for_a_better_clip_that_is_not_asked_for(tmp_path):
     assert export(built(tmp_path / "set", PROXY, CAMERA), where="licence = 'CC0'")[0] == {*ids(PROXY)}
 
