@@ -326,8 +326,9 @@ def test_the_consoles_own_colours_do_reach_the_terminal():
 
 
 def test_footage_is_opened_at_one_place():
-    opened = {file for file, called, _ in calls() if called == "av.open"}
+    opened = {file for file, called, _ in calls() if called in ("av.open", "open_input")}
     assert opened == {
+        "faceloom/host/_pyav.py",
         "curation/footage/containers.py",
         "curation/footage/mp4.py",
         "curation/footage/_composite/assembled.py",

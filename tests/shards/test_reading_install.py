@@ -64,11 +64,11 @@ import faceloom._review.server
 
 _defects.version = lambda name: None if name in NotInstalled.names else "1"
 clip = faceloom.open(sys.argv[1]).samples()["clip_id"][0].as_py()
-for command, *more in (["status"], ["explain", clip], ["people"], ["audit", "--out=a.html"], ["verify"], ["encode"]):
+for command in ("status {}", "explain {} " + clip, "people {}", "audit {} --out a.html", "train --data {} --out run"):
     try:
-        cli.main([command, sys.argv[1], *more])
+        cli.main(command.format(sys.argv[1]).split())
     except SystemExit as end:
-        assert end.code == (2 if command == "encode" else 0), command
+        assert end.code == (2 if "train" in command else 0), command
 """
 
 

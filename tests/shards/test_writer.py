@@ -1,6 +1,7 @@
 import itertools
 import json
 import tarfile
+from operator import itemgetter
 from pathlib import Path
 
 import google_crc32c
@@ -174,7 +175,7 @@ def test_workers_that_share_the_filled_tars_read_every_sample(tmp_path: Path) ->
     root = build_dataset(tmp_path / "dataset", clips=5)
     tars = [str(tar) for tar in filled_tars(root)]
     assert tars == [str(tar_path(root, 0))]
-    samples = webdataset.WebDataset(tars, shardshuffle=False, empty_check=False).map(lambda sample: sample["__key__"])
+    samples = webdataset.WebDataset(tars, shardshuffle=False, empty_check=False).map(itemgetter("__key__"))
     assert list(DataLoader(samples, batch_size=None, num_workers=2)) == [clip_key(0), clip_key(2)]
 
 
