@@ -46,7 +46,7 @@ def _pan(before: np.ndarray, after: np.ndarray) -> tuple[np.ndarray, int]:
 
     def misses(shift: np.ndarray) -> np.ndarray:
         """How far each face is from the nearest expected one, up to the reach."""
-        return np.asarray(_compared(before + np.append(shift, 0), after)[0].min(axis=0, initial=_REACH))
+        return np.asarray(_compared(before + np.append(shift, [0]), after)[0].min(axis=0, initial=_REACH))
 
     shifts = [np.zeros(2), *(after[None, :, :2] - before[:, None, :2]).reshape(-1, 2)]
     per_face_px = _PER_FACE * float(np.median(before[:, 2])) if len(before) else 1.0

@@ -157,7 +157,7 @@ def _of_window(rule: str, threshold: float, clip: FollowedClip, window: Candidat
         case "pose":
             return _limited(frames, "largest angle over its default limit", pose_ratio(view.pose), threshold)
         case "speed":
-            speed = np.append(np.nan, angular_speed_deg_s(view.pose, clip.sampling.fps))
+            speed = np.append([np.nan], angular_speed_deg_s(view.pose, clip.sampling.fps))
             return _limited(frames, "speed of the head, degrees per second", speed, threshold)
         case "occluded":
             covered = occluded(track.skin[part], track.forehead[part], config.occlusion, view.pose)

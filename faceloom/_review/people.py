@@ -38,7 +38,7 @@ class People:
         self.names = self.lanes["person_name"].combine_chunks().take(np.unique(self.of_lane, return_index=True)[1])
         lanes = pc.index_in(clips.samples["track"], self.lanes["track"].combine_chunks(), skip_nulls=True)
         self.lane_of_clip = np.asarray(lanes.fill_null(-1), np.intp)
-        self.of_clip = np.append(self.of_lane, -1)[self.lane_of_clip]
+        self.of_clip = np.append(self.of_lane, [-1])[self.lane_of_clip]
         self._lane_s = np.asarray(pc.subtract(self.lanes["t1_s"], self.lanes["t0_s"]))
         self.seen_s = np.bincount(self.of_lane, self._lane_s, len(self.ids))
 

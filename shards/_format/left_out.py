@@ -109,7 +109,7 @@ def group_by_part(rows: pa.Table) -> dict[int, str]:
         rows.select(["part", "clip_id"]).combine_chunks().sort_by([("part", "ascending"), ("clip_id", "ascending")])
     )
     parts, starts = np.unique(np.asarray(ordered["part"]), return_index=True)
-    ids = pa.ListArray.from_arrays(np.append(starts, len(rows)), ordered["clip_id"].combine_chunks())
+    ids = pa.ListArray.from_arrays(np.append(starts, [len(rows)]), ordered["clip_id"].combine_chunks())
     return dict(zip(parts.tolist(), pc.binary_join(ids, " ").to_pylist(), strict=True))
 
 

@@ -128,7 +128,7 @@ def parse_tracks(tracks: pa.Table) -> Iterator[Track]:
 def join_signatures(tracks: pa.Table) -> Signatures:
     """The signatures in some rows of :data:`SCHEMA`."""
     faces, motion = (b"".join(tracks[name].to_numpy()) for name in ("faces", "motion"))
-    starts = np.append(0, tracks["looks"].to_numpy()).cumsum(dtype=np.int64)
+    starts = np.append([0], tracks["looks"].to_numpy()).cumsum(dtype=np.int64)
     return Signatures(np.frombuffer(faces, "<u8"), np.frombuffer(motion, np.int8).reshape(-1, MOTIONS), starts, {})
 
 

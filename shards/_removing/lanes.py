@@ -79,7 +79,7 @@ class LostLanes:
         others = pc.list_flatten(lists)
         stay = pc.is_in(others, people["person"].unique()).to_numpy(zero_copy_only=False)
         ends = np.cumsum(np.bincount(pc.list_parent_indices(lists).to_numpy()[stay], minlength=len(people)))
-        offsets = pa.array(np.append(0, ends), pa.int32())
+        offsets = pa.array(np.append([0], ends), pa.int32())
         return with_columns(people, may_be=pa.ListArray.from_arrays(offsets, others.filter(stay), lists.type))
 
     def _left_of(self, table: pa.Table) -> pa.Table:
