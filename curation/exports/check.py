@@ -180,6 +180,8 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
             yield Fault(f"{column} is empty", loader.empty_caption if part in TEXTS else loader.broken, "fill it in")
         elif part not in TEXTS and value.startswith(("http://", "https://")):
             yield Fault(f"{column} is a web address", "fetches it each time, or fails", "download the file")
+        elif part not in TEXTS and "\0" in value:
+            yield Fault(f"{column}: the path has a null byte", loader.broken, "correct it or delete the row")
         elif part not in TEXTS:
             try:
                 if part == "video":
@@ -188,7 +190,7 @@ def _faults(cells: Mapping[str, Any], listing: Listing, speech: bool) -> Iterato
                     yield from _of_video(first, cells, listing, of_voice)
                 else:
                     yield from _of_other(column, part, listing.root / value, first, listing, of_voice)
-            except (VideoError, UserError, ValueError) as error:  # a path with a zero byte is a ValueError
+            except (VideoError, UserError, ValueError) as error:
                 # The text before the last semicolon says what is wrong. The remedy after it is for other commands.
                 what = str(error).rpartition(";")[0] or str(error)
                 yield Fault(f"{column}: {what}", loader.broken, "restore the file or delete the row")
