@@ -24,6 +24,7 @@ FACE = Box(262, 125, 372, 250)
 SETTINGS = [
     *("export.sizes=[[320,192],[192,320],[256,256]]", "window.frames=16", "window.min_frames=16", "measures={}"),
     *("occlusion.hands=false", "motion.min_head_range_deg=1", "motion.max_roll_deg=45", "character.silhouettes=false"),
+    "identity_check.max_shift_cm=0.6",  # his blurred face is so near the default that the encoder's noise would decide
 ]
 
 
