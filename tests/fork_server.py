@@ -105,7 +105,9 @@ def _import_all() -> None:
 
 
 def _read_at_start(variables) -> dict[str, str]:
-    return {name: value for name, value in variables.items() if name.startswith(_READ_AT_START)}
+    read = {name: value for name, value in variables.items() if name.startswith(_READ_AT_START)}
+    # Faceloom adds tunables for Ray's workers. Only a test that clears them needs a fresh interpreter.
+    return read | {"GLIBC_TUNABLES": str("trim_threshold" in read.get("GLIBC_TUNABLES", ""))}
 
 
 def _become(files, program, numbers, variables, path, safe_path, line) -> None:
