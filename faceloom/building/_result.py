@@ -20,6 +20,7 @@ from faceloom.curation.config import recorded_config
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
 from faceloom.shards._format.photos import are_photos
+from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 
@@ -89,6 +90,8 @@ def describe_failure(result: BuildResult) -> str | None:
     reasons = [*result.reasons, *result.photo_reasons]
     failures = [reason for reason in reasons if reason.outcome == "failed"]
     if result.samples or result.stills or not failures:
+        return None
+    if kept_out(result.dataset):  # what had worked may have been taken down
         return None
     if defect := next((reason for reason in failures if is_defect(reason.name)), None):
         return (
