@@ -23,6 +23,9 @@ _QUIET = {
     "task_events_report_interval_ms": 0,
     "memory_monitor_refresh_ms": 0,
 }
+# Only an exit handler would refer to the node of a stopped Cluster. A fork of Python 3.14 clears these handlers, which frees
+# the node's gRPC client and crashes the child. ray.init registers no such handler, so users are not affected.
+_NODES: list[Node] = []
 
 
 @contextmanager
@@ -47,7 +50,8 @@ def add_node(cluster: Cluster, cpus: float, **more: object) -> object:
         try:
             quiet = patch.dict(os.environ, REPORTER_UPDATE_INTERVAL_MS="3600000")
             with patient(), lean(), _lean_node.lean({}, Path.cwd()), quiet:
-                return cluster.add_node(num_cpus=cpus, object_store_memory=_STORE, **more)
+                _NODES.append(cluster.add_node(num_cpus=cpus, object_store_memory=_STORE, **more))
+                return _NODES[-1]
         except Exception as error:
             if "timed out during startup" not in str(error):
                 raise
