@@ -18,7 +18,7 @@ from ray._private.node import Node
 
 from faceloom.runtime import _idle_agent
 
-_WITHOUT_AGENT = ("2.60.",)
+_WITHOUT_AGENT = ("2.60.", "2.61.")
 """The versions of Ray that are known to do without the agent that exports metrics. 2.52 prints an error after 30 s."""
 _UNUSED = ("start_api_server", "start_monitor", "start_log_monitor")
 """The dashboard's server, the autoscaler, and what sends the output of workers to drivers."""
