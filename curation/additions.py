@@ -14,9 +14,9 @@ from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
 from faceloom.errors import UserError
+from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import KeptOut, kept_out
-from faceloom.shards._format.storage import file_names
-from faceloom.shards.dataset import LEDGER_FOLDER, ManifestSummary, ledger_path
+from faceloom.shards.dataset import ManifestSummary, ledger_path
 from faceloom.storage.location import AnyPath, location
 
 
@@ -91,21 +91,22 @@ def additions(
     if is_same and (before.earlier or taken_down):
         resumed = find(len(before.earlier))
         listed = resumed.clips + sum(resumed.blocks_before)
-        if listed < before.clips and not taken_down:
+        # The clips of a lost block look new, and would shift the others into blocks that are committed.
+        is_whole = resumed.blocks_before == before.earlier
+        if is_whole and listed < before.clips and not taken_down:
             raise UserError(
                 f"{out} has or will have {before.clips} clips, but --limit leaves {listed}; use the same limit as before, "
                 "or none"
             )
-        if listed == before.clips:
+        if is_whole and listed == before.clips:
             return resumed
     done = committed(out, before.blocks)
-    return find(max(done, default=-1) + 1) if done or taken_down else None
+    return find(max(done, default=-1) + 1) if done or taken_down or before.earlier else None
 
 
 def _blocks(out: Path) -> int:
     """The number of blocks up to the last one that is committed."""
-    names = file_names(out / LEDGER_FOLDER)
-    return max((int(name[5:].partition(".")[0]) + 1 for name in names if name.startswith("part-")), default=0)
+    return max(committed_parts(out), default=-1) + 1
 
 
 def _find(

@@ -197,7 +197,7 @@ def _prepare(
     taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
     _check_writable(out)
     revised = (*(before.revisions if before else recover_revisions(out)), *filter(None, [revision]))
-    listed, pieces = manifest, None
+    listed, pieces, asked_limit = manifest, None, limit
     if config.video.piece_s:
         lengths = _recall_lengths(out, before, is_revised=revision is not None)
         pieces = cut(manifest, limit, config, lengths, taken_down, reading or Reading(), cut_before, revised)
@@ -243,6 +243,8 @@ def _prepare(
             summary = _sized(record.manifest, pieces, added, config, asked_block, out)
         record = record.model_copy(update={"manifest": summary})
     done = frozenset(committed(out, record.manifest.blocks))
+    if complete and before is not None and (added is not None or before.manifest.sha256 != manifest.sha256):
+        _refuse_lost_blocks(out, before, done)
     unchecked = done
     if earlier is not None and earlier.record.config_fingerprint == record.config_fingerprint:
         unchecked -= earlier.done
@@ -253,8 +255,31 @@ def _prepare(
         _refuse_foreign_fragment(fragment, source, record)
     # Until all clips that are added to a complete dataset are decided, readers see it as it was.
     name = NEXT_RECORD_NAME if complete and not record.complete else RECORD_NAME
-    return CurationPlan(
+    plan = CurationPlan(
         config, manifest, out, limit, all_statistics, record, done, tuple(missing), added, name, pieces, before, listed
+    )
+    if before is None and added is None and done and not _has_planned_blocks(plan):  # it grew, and lost its record
+        return _prepare(
+            config, manifest_path, out, asked_limit, all_statistics, reading=reading, revision=revision, continues=True
+        )
+    return plan
+
+
+def _refuse_lost_blocks(out: Path, before: DatasetRecord, done: frozenset[int]) -> None:
+    """A run that adds clips would write these blocks empty."""
+    sealed = (before if before.complete else DatasetRecord.load(out)).manifest
+    if lost := [block for block in range(sealed.blocks) if block not in done and sealed.block_rows(block)]:
+        raise UserError(f"{ledger_path(out, lost[0])} is missing; restore it from a backup")
+
+
+def _has_planned_blocks(plan: CurationPlan) -> bool:
+    """Whether each committed block has the clips that ``plan`` gives it."""
+    parts = committed_parts(plan.out)
+    planned = (clips for block, clips in replace(plan, done=frozenset()).blocks() if block in plan.done)
+    stored = map(manifest_rows, read_fragments([ledger_path(plan.out, part) for part in parts], ["clip_id", "of_clip"]))
+    return plan.done == set(parts) and all(
+        [clip.clip_id for clip in clips] == rows["clip_id"].to_pylist()
+        for clips, rows in zip(planned, stored, strict=True)
     )
 
 

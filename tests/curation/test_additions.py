@@ -213,3 +213,28 @@ def test_receipts_that_are_there_first_keep_clips_out_of_a_new_dataset(tmp_path:
     resumed = plan(tmp_path, clips("abcde"))
     assert to_do(resumed) == {0: "ac"}
     assert resumed.record == new.record
+
+
+@pytest.mark.parametrize("listed", ["abc", "abcd"])
+def test_a_lost_block_of_a_grown_dataset_is_never_written_empty(tmp_path: Path, listed: str) -> None:
+    for names in ("ab", "abc"):
+        whole(plan(tmp_path, clips(names)))
+    ledger_path(tmp_path / "dataset", 0).unlink()
+    with pytest.raises(UserError, match=r"part-00000\.parquet is missing"):
+        plan(tmp_path, clips(listed))
+
+
+def test_the_clips_of_a_block_that_a_release_has_emptied_are_decided_again(tmp_path: Path) -> None:
+    whole(plan(tmp_path, clips("ab")))
+    whole(grown := plan(tmp_path, clips("abc")))
+    write(grown, 0, [])
+    assert to_do(plan(tmp_path, clips("abc"))) == {2: "ab"}
+
+
+@pytest.mark.parametrize("listed", ["ab", "abc"])
+def test_a_grown_dataset_keeps_its_blocks_without_its_record(tmp_path: Path, listed: str) -> None:
+    for names in ("b", listed):
+        whole(plan(tmp_path, clips(names)))
+    (tmp_path / "dataset" / RECORD_NAME).unlink()
+    whole(again := plan(tmp_path, clips(listed)))
+    assert (to_do(again), again.record.manifest.blocks, verify(again.out)) == ({}, 2, [])
