@@ -6,17 +6,19 @@ While they may be wrong, the export has a mark. A run that finds the mark lists 
 
 import re
 import shutil
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence, Set
+from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._mirror import OUTCOMES
-from faceloom.curation.exports._references.losing import LOST
+from faceloom.curation.exports._states import State
+from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.outcomes import SET_ASIDE, _find_clips
+from faceloom.curation.exports.outcomes import _find_clips
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import storage
@@ -70,28 +72,23 @@ def move_files(out: Path, moves: Sequence[Move]) -> None:
             (out / name).replace(out / place)
 
 
-def remove_files(
-    out: Path, target: Target, goes: Callable[[str], bool], *, packed: bool, among: Iterable[str] | None = None
-) -> None:
-    """Delete the files of each clip whose id ``goes``, also those set aside and those in the trainer's caches.
+def remove_files(out: Path, target: Target, clips: Set[str]) -> None:
+    """Delete the files of these ``clips``, also if they are set aside or in the trainer's caches.
 
-    If ``packed``, all packed caches go too; the trainer fills them again. A caller that knows ``among`` which clips they
-    are spares reading the rows.
+    All packed caches go too; the trainer fills them again.
     """
     if is_remote(out):
-        recover(out, target)
-        clips = set(filter(goes, _find_clips(out, outcome="exported", message=LOST) if among is None else among))
         names = [name for _, name in name_files(out, target, clips)]
-        names += [f"{ASIDE}/{name}" for clip, name in list_files(out / ASIDE, target) if goes(clip)]
-        names += _walk(out, target.packed_caches if packed else ())
+        names += [f"{ASIDE}/{name}" for clip, name in list_files(out / ASIDE, target) if clip in clips]
+        names += _walk(out, target.packed_caches)
         move_files(out, [(name, None) for name in names])
         return
-    for folder in target.packed_caches if packed else ():
+    for folder in target.packed_caches:
         for of_model in (out / folder).glob("*/"):
             shutil.rmtree(of_model)
     for root in (out, out / ASIDE):
         remove_unfinished(root, target)
-        move_files(root, [(name, None) for clip, name in list_files(root, target) if goes(clip)])
+        move_files(root, [(name, None) for clip, name in list_files(root, target) if clip in clips])
 
 
 def remove_unfinished(root: Path, target: Target) -> None:
@@ -113,7 +110,7 @@ def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
 
 @contextmanager
 def changing(out: Path, target: Target) -> Iterator[None]:
-    """In this block, files may be ahead of their rows. After an error, the mark stays."""
+    """In this block, files may disagree with their rows. After an error, the mark stays."""
     recover(out, target)
     if is_remote(out):
         storage.write_atomic(out / _MARK, b"\n")
@@ -122,20 +119,37 @@ def changing(out: Path, target: Target) -> Iterator[None]:
         delete_file(out / _MARK)
 
 
-def recover(out: Path, target: Target, *, always: bool = False) -> None:
-    """If a remote export has the mark, or ``always``, put each file where its row says, and delete the others."""
-    if not is_remote(out) or not (always or find_bytes(out / _MARK)):
-        return
-    listed = ClipIds(_find_clips(out, outcome="exported", message=LOST))
-    aside = set(_find_clips(out, stage=SET_ASIDE))
+def recover(out: Path, target: Target) -> None:
+    """If a remote export has the mark, make all its files agree with their rows."""
+    if is_remote(out) and find_bytes(out / _MARK):
+        follow_rows(out, target)
+        delete_file(out / _MARK)
 
-    def find_place(clip: str, name: str) -> str | None:
-        return f"{ASIDE}/{name}" if clip in aside else name if clip in listed else None
 
-    for root, prefix in ((out, ""), (out / ASIDE, f"{ASIDE}/")):
-        places = ((prefix + name, find_place(clip, name)) for clip, name in list_files(root, target))
-        move_files(out, [(name, place) for name, place in places if name != place])
-    delete_file(out / _MARK)
+def follow_rows(
+    out: Path, target: Target, is_stray: Callable[[str], bool] = lambda _: True, changed: Set[str] | None = None
+) -> None:
+    """Put each file where its row says. A file without a place goes if its clip ``is_stray``, waits or has ``changed``.
+
+    This lists the whole export, unless that is remote and the ``changed`` clips are given.
+    """
+    listed = ClipIds(chain(_find_clips(out, outcome=State.EXPORTED), (each.still_id for each in list_stills(out))))
+    aside = set(_find_clips(out, stage=State.ASIDE))
+    void = {*_find_clips(out, stage=State.WAITING), *(changed or ())}
+    files = name_files(out, target, changed) if is_remote(out) and changed is not None else list_files(out, target)
+    moves: list[Move] = [
+        (name, f"{ASIDE}/{name}" if clip in aside else None)
+        for clip, name in files
+        if clip not in listed and (clip in aside or clip in void or is_stray(clip))
+    ]
+    for clip, name in list_files(out / ASIDE, target):
+        if clip not in aside:
+            moves.append((f"{ASIDE}/{name}", name if clip in listed else None))
+    remove_unfinished(out, target)
+    move_files(out, moves)
+    for folder in () if is_remote(out) else sorted((out / ASIDE).glob("**/"), reverse=True):
+        with suppress(OSError):  # it is not empty
+            folder.rmdir()
 
 
 def _inner(target: Target, cache: str) -> str | None:

@@ -2,19 +2,16 @@
 
 import io
 import json
-import re
-from collections.abc import Callable, Iterable, Mapping
-from itertools import chain, count
+from collections.abc import Iterable, Mapping
+from itertools import chain, compress
 from pathlib import Path, PurePath
-from typing import Any
 
-from faceloom.curation.exports._moving import follow_move
-from faceloom.curation.exports._recipes import MUSUBI_LISTS
-from faceloom.curation.exports._relocate import SCRIPT, find_configurations, quote, read_places
-from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files
+from faceloom.curation.exports._recipes import DATASET, MUSUBI_LISTS
+from faceloom.curation.exports._relocate import SCRIPT, find_configurations, read_places
+from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files, keep_copy
 from faceloom.curation.exports.outcomes import exported_clips
 from faceloom.curation.exports.targets import Target
-from faceloom.shards._format.storage import move_file, read_bytes, remove_files, write_atomic
+from faceloom.shards._format.storage import map_parts, read_bytes, remove_files
 from faceloom.storage.location import is_remote
 
 COPIES = "*.edited-[0-9]*"
@@ -36,10 +33,11 @@ def is_edited(file: Path, *prompts: str) -> bool:
     return prompt_in(file) not in prompts and find_bytes(file) is not None
 
 
-def keep_edited_texts(out: Path, target: Target, rows: Iterable[Mapping[str, Any]]) -> list[Path]:
-    """Copy the text files whose prompts differ from these ``rows`` of the outcomes. Returns the copies."""
-    files = {out / target.file("caption", row["clip_id"]): row["caption"] for row in rows if target.loader.beside}
-    return [_copy(out, file) for file, text in files.items() if is_edited(file, text)]
+def keep_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) -> list[Path]:
+    """Copy the text files that differ from these ``prompts`` by clip id. Returns the copies."""
+    files = [(out / target.file("caption", clip), text) for clip, text in prompts.items() if target.loader.beside]
+    edited = map_parts(out, lambda at: is_edited(*files[at]), range(len(files)))
+    return [keep_copy(out, file) for file, _ in compress(files, edited)]
 
 
 def keep_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[Path]:
@@ -58,7 +56,7 @@ def keep_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[P
             return []
     except (ValueError, KeyError, TypeError):
         pass  # Faceloom wrote no such list
-    return [_copy(out, path) for path in contents]
+    return [keep_copy(out, path) for path in contents]
 
 
 def is_moved(out: Path) -> bool:
@@ -68,43 +66,9 @@ def is_moved(out: Path) -> bool:
     return read_places(out) != [str(as_trainer_sees(out))] or not (out / SCRIPT).is_file()
 
 
-class EditedConfiguration:
-    """Takes care of the user's changes to ``dataset.toml``, which is written with the lists.
-
-    ``rewrite`` writes those as they should be now, which shows what was changed.
-    """
-
-    def __init__(self, out: Path, rewrite: Callable[[], None]) -> None:
-        self._out, self._file = out, out / "dataset.toml"
-        self.copy: Path | None = None
-        follow_move(out)
-        if (found := find_bytes(self._file)) is None:
-            return
-        copy = _copy(out, self._file)  # first, because a kill may come at any time
-        rewrite()
-        self._unedited = read_bytes(self._file)
-        if re.fullmatch(b".*".join(map(re.escape, self._unedited.split(_root(out)))), found):
-            remove_files([copy])
-        else:
-            self.copy = copy
-
-    def put_back(self) -> None:
-        """Return the user's version to its place, if nothing in the file had to change."""
-        if self.copy and read_bytes(self._file) == self._unedited and _root(self._out) in read_bytes(self.copy):
-            move_file(self.copy, self._file)
-            self.copy = None
-
-
-def _root(out: Path) -> bytes:
-    """As it stands in a string of TOML or YAML."""
-    return quote(as_trainer_sees(out))[1:-1].encode()
-
-
-def _copy(out: Path, file: Path) -> Path:
-    names = (out / f"{file.name}.edited-{number}" for number in count(1))
-    copy = next(name for name in names if find_bytes(name) is None)
-    write_atomic(copy, read_bytes(file))
-    return copy
+def remove_copies(out: Path) -> None:
+    """Delete the copies that may tell of clips. A configuration names none."""
+    remove_files([path for path in find_files(out, COPIES) if not path.name.startswith(DATASET)])
 
 
 def _rows(path: Path, data: bytes) -> Iterable[dict[str, str]]:

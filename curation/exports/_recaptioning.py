@@ -2,10 +2,9 @@
 
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, groupby, islice
+from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from typing import Any
@@ -18,15 +17,22 @@ from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._given_caption import choose_caption
 from faceloom.curation.exports._mirror import OUTCOMES
 from faceloom.curation.exports._recipes import MUSUBI_LISTS
+from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._spoken import said_in
 from faceloom.curation.exports._storage import find_bytes, find_files
 from faceloom.curation.exports._words import Transcript, differs_in_speech, prompt, with_references
-from faceloom.curation.exports.outcomes import SPOKEN, _find_fragment, _open_fragments, fragment_path, read_fragment
+from faceloom.curation.exports.outcomes import (
+    SPOKEN,
+    _find_fragment,
+    _open_fragments,
+    _store_fragment,
+    read_fragment,
+)
 from faceloom.curation.exports.targets import Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import map_parts, remove_files, write_atomic, write_table
+from faceloom.shards._format.storage import map_parts, remove_files, write_atomic
 from faceloom.shards._format.trigger import with_trigger
 
 _JOURNAL = ".rewriting"
@@ -35,14 +41,6 @@ _FEW_PARTS = 16
 """For so few, starting tasks takes longer than the work."""
 
 _Row = dict[str, Any]
-
-
-@dataclass
-class Recaptioned:
-    """How many prompts have ``changed``, and the files that keep theirs because the user has ``edited`` them."""
-
-    changed: int = 0
-    edited: list[Path] = field(default_factory=list)
 
 
 def captions_for(
@@ -65,31 +63,25 @@ def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
 
 
 def follow_captions(
-    dataset: Path,
-    out: Path,
-    target: Target,
-    lengths: Lengths,
-    default: str,
-    parts: Iterable[int],
-    before_change: Callable[[], None],
-) -> Recaptioned:
-    """Rewrite the outdated rows and text files of these ``parts``. Clips without a caption have the ``default``.
+    dataset: Path, out: Path, record: ExportRecord, parts: Sequence[int], before_change: Callable[[], None]
+) -> tuple[int, list[Path]]:
+    """Rewrite the outdated prompts of these ``parts``. Returns their number, and the edited files that keep theirs.
 
     The caller holds the lease of ``out``, and writes its lists. Raises ``OSError`` and :class:`UserError`.
     """
+    target, lengths = record.target, record.lengths
     in_lists = bool(target.loader.lists or find_files(out, MUSUBI_LISTS))
     rewrite = partial(_rewrite, dataset.absolute(), out.absolute(), target, lengths, in_lists)
-    outdated = _find_outdated(dataset, out, target, default, list(parts))
-    first = list(islice(outdated, _FEW_PARTS))
-    if len(first) < _FEW_PARTS:
-        done = [rewrite(each, before_change) for each in first]
+    outdated = find_outdated(dataset, out, target, record.caption, parts)
+    if len(parts) < _FEW_PARTS:
+        done = [rewrite(each, before_change) for each in list(outdated)]
     else:
         before_change()
-        done = list(map_tasks(rewrite, chain(first, outdated), "block"))
-    return Recaptioned(sum(changed for changed, _ in done), [out / name for _, edited in done for name in edited])
+        done = list(map_tasks(rewrite, outdated, "block"))
+    return sum(changed for changed, _ in done), [out / name for _, edited in done for name in edited]
 
 
-def _find_outdated(
+def find_outdated(
     dataset: Path, out: Path, target: Target, default: str, parts: Sequence[int]
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Each part whose exported clips need other captions, with these captions by clip id."""
@@ -141,7 +133,7 @@ def _rewrite(
         schema = fragment.schema
         for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
             schema = schema.append(column)
-        write_table(fragment_path(out, part), pa.Table.from_pylist([*(rows | new).values()], schema))
+        _store_fragment(out, part, pa.Table.from_pylist([*(rows | new).values()], schema))
         remove_files([journal])
     return len(texts), [target.file("caption", clip) for clip in edited]
 

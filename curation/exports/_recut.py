@@ -24,7 +24,8 @@ def keep_recut_texts(replaced: Replaced, out: Path, target: Target, parts: Itera
     """Copy the edited texts of the clips that a cut is about to take out of ``out``. Returns the copies."""
     if not (affected := replaced.recut_parts.intersection(parts)):
         return []
-    return keep_edited_texts(out, target, _read_exported(out, affected, replaced.recut_ids))
+    rows = _read_exported(out, affected, replaced.recut_ids)
+    return keep_edited_texts(out, target, {row["clip_id"]: row["caption"] for row in rows})
 
 
 def return_recut_texts(dataset: Path, out: Path, target: Target) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.curation.exports._clip_files import move_files, remove_files
-from faceloom.curation.exports._edits import COPIES, is_edited
+from faceloom.curation.exports._edits import is_edited, remove_copies
 from faceloom.curation.exports._stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
 from faceloom.curation.exports._storage import find_files
 from faceloom.curation.exports.targets import ASIDE, Target
@@ -70,7 +70,7 @@ def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[
     if gone := [each for each in listed if each.still_id not in staying]:
         begin()
         _delete(out, target, gone)
-        storage.remove_files(find_files(out, COPIES))
+        remove_copies(out)
         _write_list(out, [each for each in listed if each.still_id in staying])
     return bool(gone)
 
@@ -88,7 +88,7 @@ def _delete(out: Path, target: Target, stills: Sequence[ExportedStill]) -> None:
     """Their latents go now, because a later takedown would not know that they were here."""
     if ids := {each.still_id for each in stills}:
         packed = tuple(folder for folder in target.packed_caches if folder.startswith(IMAGES))
-        remove_files(out, replace(target, packed_caches=packed), ids.__contains__, packed=True, among=ids)
+        remove_files(out, replace(target, packed_caches=packed), ids)
         storage.remove_temporaries(out / IMAGES)
         storage.remove_files([out / name for each in stills for name in (each.file, _text(each))])
 

@@ -1,10 +1,11 @@
 """Where an export lies: on this machine, or on remote storage."""
 
 from fnmatch import fnmatchcase
+from itertools import count
 from pathlib import Path
 
 from faceloom.config import Section
-from faceloom.shards._format.storage import file_names, read_bytes
+from faceloom.shards._format.storage import file_names, read_bytes, write_atomic
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig
 
@@ -31,3 +32,10 @@ def find_files(folder: Path, pattern: str) -> list[Path]:
 def as_trainer_sees(out: Path) -> Path:
     """The export's path in configurations. No trainer reads a URL, so a remote export must be brought to this place."""
     return Path("export") if is_remote(out) else out.absolute()
+
+
+def keep_copy(out: Path, file: Path) -> Path:
+    """Copy an edited ``file`` to the top of the export, unless a killed run has done so. Returns the copy."""
+    data, names = read_bytes(file), (out / f"{file.name}.edited-{number}" for number in count(1))
+    write_atomic(copy := next(name for name in names if find_bytes(name) in (None, data)), data)
+    return copy

@@ -11,6 +11,7 @@ from faceloom.curation._framing.crop import CropWindow, render_window
 from faceloom.curation._framing.planes import Cropper, Picture
 from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation.exports._references.origins import Candidates, Kind, Origin, cells
+from faceloom.curation.exports._states import State
 from faceloom.curation.exports._timeline import (
     read_evenly,
     sound_start_s,
@@ -46,6 +47,8 @@ class KeptClip:
     _has_music: bool = False
     _cut: str | None = None
     """The id of the decision, if a reviewer has cut the clip. Then no rule leaves it out."""
+    _state: State = State.UNFIT
+    """If it is left out."""
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._readme import README
 from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
-from faceloom.curation.exports._refused import is_refused
+from faceloom.curation.exports._states import is_refused
 from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import fragment_path

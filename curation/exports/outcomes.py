@@ -1,4 +1,7 @@
-"""What became of each kept clip in an export: a Parquet fragment per part of the dataset, which commits that part."""
+"""What became of each kept clip in an export: a Parquet fragment per part of the dataset, which commits that part.
+
+Only this module writes the fragments and the record.
+"""
 
 import io
 import json
@@ -13,14 +16,15 @@ import pyarrow.parquet as pq
 
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._mirror import OUTCOMES, mirror
+from faceloom.curation.exports._record import RECORD, ExportRecord
 from faceloom.curation.exports._references import origins
+from faceloom.curation.exports._states import State, read_state
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, _Listed, _write_lists
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._format.left_out import DROPPED, REASONS, REPLACED
 from faceloom.shards._format.storage import parquet_source, part_numbers, write_table
 from faceloom.shards.dataset import part_name
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -38,14 +42,14 @@ SCHEMA = pa.schema(
 )
 SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 """Where prompts quote speech: the caption that each was made of, and the words that were understood."""
-SET_ASIDE = "set aside"
-"""The ``stage`` of a clip that was dropped after it was cut. Its row keeps all that is needed to bring it back."""
+SET_ASIDE = State.ASIDE.value
+_STATE = ["clip_id", "outcome", "stage", "message"]
 _SIZE = ("width", "height")
 
 
 def is_drop(reason: object) -> bool:
     """Whether a sample is left out for this ``reason`` because it, or its better copy, was dropped or replaced."""
-    return isinstance(reason, str) and reason.startswith(REASONS) and reason.endswith((DROPPED, REPLACED))
+    return read_state({"outcome": "left out", "message": reason}) is State.DROPPED
 
 
 def is_set_aside(row: Mapping[str, object]) -> bool:
@@ -61,7 +65,13 @@ def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
 
 def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
     """Whether this row of a fragment is left out for a reason that the dataset gave, and may take back."""
-    return row["outcome"] == "left out" and str(row["message"]).startswith(REASONS)
+    return read_state(row) in (State.ASIDE, State.DROPPED, State.UNWANTED)
+
+
+def _list_settled(fragment: pa.Table) -> set[str]:
+    """The clips that do not wait to be cut."""
+    rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
+    return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in rows if read_state(row) is State.WAITING}
 
 
 def fragment_path(out: AnyPath, part: int) -> Path:
@@ -99,7 +109,7 @@ def write_fragment(
             "clip_id": cut.clip.clip_id,
             "source_key": cut.clip.clip.source_key,
             "outcome": "failed" if failure else "left out" if cut.unfit else "exported",
-            "stage": failure.stage if failure else None,
+            "stage": failure.stage if failure else cut.clip._state if cut.unfit else None,
             "error": failure.error if failure else None,
             "message": failure.message if failure else cut.unfit,
             "caption": cut.clip.caption,
@@ -117,7 +127,15 @@ def write_fragment(
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.
     drivers = {cut.clip.clip_id: cut.clip.driver.path for cut in cuts if cut.clip.driver}
     earlier = drivers_of(before) if len(before) else {}
-    write_table(fragment_path(out, part), table if earlier is None else with_drivers(table, earlier | drivers))
+    _store_fragment(out, part, table if earlier is None else with_drivers(table, earlier | drivers))
+
+
+def _store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
+    write_table(fragment_path(out, part), fragment)
+
+
+def _store_record(out: Path, record: ExportRecord) -> None:
+    record.write(out / RECORD)
 
 
 def with_drivers(fragment: pa.Table, drivers: Mapping[str, str]) -> pa.Table:

@@ -2,49 +2,49 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pyarrow.compute as pc
-from pydantic import Field
 
-from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.curation._music import find_music
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
-from faceloom.curation.exports._chosen import forget_taken_down, select
-from faceloom.curation.exports._following import Followed, follow, remove_borrowers
+from faceloom.curation.exports._chosen import Choice, select
+from faceloom.curation.exports._edits import is_moved
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
-from faceloom.curation.exports._left_out import STATE, find_changes, settled
-from faceloom.curation.exports._mirror import update_catalogue
 from faceloom.curation.exports._recaptioning import captions_for
+from faceloom.curation.exports._record import RECORD as RECORD
+from faceloom.curation.exports._record import ExportRecord as ExportRecord
+from faceloom.curation.exports._record import read_record as read_record
 from faceloom.curation.exports._references.choosing import Chooser
-from faceloom.curation.exports._references.losing import LOST, parts_to_cut_again
-from faceloom.curation.exports._references.voices import OPTION, refuse_voices, with_voices
+from faceloom.curation.exports._references.voices import OPTION, refuse_voices
 from faceloom.curation.exports._reframing import Shapes
-from faceloom.curation.exports._refused import find_refused
 from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._spoken import own_words
-from faceloom.curation.exports._still_files import remove_taken_down
+from faceloom.curation.exports._states import Reason, State
 from faceloom.curation.exports._storage import find_bytes
-from faceloom.curation.exports._takedown import find_losses, remove_losses
+from faceloom.curation.exports._updating.planner import Scope, plan_changes
+from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import (
-    _find_clips,
+    _STATE,
+    _list_settled,
     _open_fragments,
     _read_fragments,
+    _store_record,
     committed_parts,
-    is_drop,
 )
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
-from faceloom.runtime._runner import unwritable
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
@@ -55,74 +55,16 @@ from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out, read_receipts, told_of
-from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import file_names, make_folder, read_bytes
+from faceloom.shards._format.storage import file_names, make_folder
 from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath, is_remote, location
 
-RECORD = "export.json"
 _FIELDS = ("meta.json", "landmarks.u16.npy")
 _COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT])]
-
-
-class ExportRecord(SealedRecord):
-    """``export.json``: what an export is made of. Another run must not add clips that were made otherwise."""
-
-    dataset: str
-    """The dataset's checksum."""
-    trainer: str
-    frames: int
-    """Of the longest clips."""
-    caption: str
-    fps: int | None = Field(None, exclude_if=lambda fps: fps is None)
-    """The rate of ``--fps``."""
-    pairs: str | None = Field(None, exclude_if=lambda pairs: pairs is None)
-    """The fingerprint of the pairs, if the model learns from some."""
-    complete: bool = False
-    where: str | None = Field(None, exclude_if=lambda where: where is None)
-    """The condition of ``--where``."""
-    crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
-    """Sizes and framing, unless clips have the crops of their samples."""
-    skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
-    """Whether clips have skeletons. Released versions wrote none."""
-    selection: Selection | None = Field(None, exclude_if=lambda selection: selection is None)
-    """Caps, ``--take`` and ``--seed``."""
-    other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
-    """Whether a model that trains on audio also gets listeners, and people who speak at once."""
-    shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
-    """The other lengths that a clip may have, ascending."""
-    references: bool = Field(False, exclude_if=lambda references: not references)
-    """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
-    voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
-    """Whether clips come with their person's voice from another clip."""
-    subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
-    """So many digits at the start of a clip's id name the subfolder of its files."""
-    takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
-    """How many receipts a remote export has followed. Only a new one is worth a listing of all its files."""
-
-    @property
-    def _gets_stills(self) -> bool:
-        """A condition is about samples, so no still meets it."""
-        return self.where is None and self.target._takes_stills
-
-    @property
-    def lengths(self) -> Lengths:
-        """All lengths."""
-        return (*self.shorter, self.frames)
-
-    @property
-    def target(self) -> Target:
-        """What the trainer reads."""
-        target = target_of(self.trainer, self.fps)
-        target = with_voices(target) if self.voice_references else target
-        silent = target.together and self.crops is None
-        return replace(
-            target, skeleton=self.skeleton, track=None if silent else target.track, _digits=self.subfolder_digits
-        )
 
 
 @dataclass(frozen=True)
@@ -145,7 +87,7 @@ class ExportPlan:
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
-    _left_out: Mapping[str, str] = field(default_factory=dict)
+    _left_out: Mapping[str, Reason] = field(default_factory=dict)
     """The samples that the dataset leaves out, each with the reason."""
     _followed: Followed = field(default_factory=Followed)
     """What planning has changed in an existing export."""
@@ -171,7 +113,7 @@ class ExportPlan:
         parts = [part for part in range(self.parts) if part not in self.done or part in self._refused]
         config = recorded_config(DatasetRecord.load(dataset).config)
         chooser = Chooser(dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
-        dropped = frozenset(clip for clip, reason in self._left_out.items() if is_drop(reason))
+        dropped = frozenset(clip for clip, reason in self._left_out.items() if reason.state is State.DROPPED)
         planner = _Planner(
             dataset,
             self.record,
@@ -191,19 +133,21 @@ class ExportPlan:
             for part in parts
         )
         planned = map_tasks(planner.plan, asked, None, len(parts)) if on_cluster else map(planner.plan, asked)
-        committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, STATE)
+        committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, _STATE)
         for part, found in zip(parts, planned, strict=True):
-            staying = settled(read(part), self._left_out) if part in committed else set()
+            staying = _list_settled(read(part)) if part in committed else set()
             staying -= self._refused.get(part, set())
             candidates = {} if chooser is None else chooser.candidates(part)
             clips = [
-                replace(
-                    clip, unfit=clip.unfit or self._left_out.get(clip.clip_id), _candidates=candidates.get(clip.clip_id)
-                )
+                replace(self._with_reason(clip), _candidates=candidates.get(clip.clip_id))
                 for clip in found
                 if clip.clip_id not in staying
             ]
             yield part, clips
+
+    def _with_reason(self, clip: KeptClip) -> KeptClip:
+        reason = None if clip.unfit else self._left_out.get(clip.clip_id)
+        return clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state)
 
 
 @dataclass(frozen=True)
@@ -284,7 +228,7 @@ def prepare(
         target._refuse_buckets(lengths, crops.sizes)
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
-    record = ExportRecord(dataset=base.checksum, trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)
+    record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)._following(base)
     record = record.model_copy(update={"shorter": lengths[:-1], "where": where})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
@@ -305,121 +249,73 @@ def _resumed(dataset: Path, out: Path) -> ExportPlan:
 def _planned(
     dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, drivers: Drivers | None, *, retry: bool = False
 ) -> ExportPlan:
-    config, target, lengths = recorded_config(base.config), record.target, record.lengths
-    selection, where, crops = record.selection, record.where, record.crops
+    """A refusal changes nothing, except that takedowns are followed in any case."""
+    config = recorded_config(base.config)
     refuse_lost(dataset)
-    record = _continued(dataset, base, out, record)
+    record, followed = _continued(dataset, base, out, record), Followed()
     is_new = find_bytes(out / RECORD) is None
-    if not is_new and kept_out(dataset):
-        with Lease(lease_path(out), "export"):
+    with nullcontext() if is_new else Lease(lease_path(out), "export"):
+        if not is_new and kept_out(dataset):
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
-    done = frozenset(committed_parts(out, base.manifest.blocks))
-    followed = _follow_review(dataset, out, record) if done else Followed()
-    chosen, choice = None, None
-    if selection is not None:
-        # A sample does not say how far it goes on with window.longer_s, so it counts as the longest.
-        seconds = [target.written(each) / target.fps for each in (lengths[-1:] if config.window.longer_s else lengths)]
-        choice = select(dataset, base, out, selection, where, seconds, done)
-        chosen = choice.parts
-    elif where is not None:
-        chosen = _chosen(dataset, base, where, out, done)
-    changes = find_changes(dataset, out, done, chosen)
-    refused = find_refused(out, done, changes) if retry else {}
-    if changes or refused:
-        record = record.model_copy(update={"complete": False})
-    if target.parts & {"reference", "voice"} and (
-        again := parts_to_cut_again(dataset, out, base.manifest.blocks, chosen)
-    ):
-        record, done = record.model_copy(update={"complete": False}), done - again
-        copies = _reopened(dataset, out, record, base.manifest.blocks, chosen)
-        followed = replace(followed, copies=(*followed.copies, *copies))
-    samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
-    if chosen is not None:
-        samples = dict(enumerate(map(len, chosen)))
-    if is_new:
-        record = record.model_copy(update={"subfolder_digits": target._choose_digits(sum(samples.values()))})
-    try:
-        make_folder(out)
-        record.write(out / RECORD)  # first: without it, what lies in the folder is somebody else's
-        if choice is not None:
-            choice.save(out)
-        for folder in record.target.folders:
-            make_folder(out / folder)
-    except OSError as error:
-        raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
-    samples_done = sum(samples[part] for part in done)
-    parts = base.manifest.blocks
-    shapes = None if crops is None else Shapes(crops, config)
-    total, notes = sum(samples.values()), choice.notes if choice else ()
+        chosen, choice = _choose(dataset, base, out, record, config)
+        changes = plan_changes(dataset, out, record, "all", chosen)
+        samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
+        if chosen is not None:
+            samples = dict(enumerate(map(len, chosen)))
+        parts, total, done = base.manifest.blocks, sum(samples.values()), changes.done
+        if (refused := changes.refused if retry else {}) or len(done) < parts:
+            record = record.model_copy(update={"complete": False})
+        try:
+            if is_new:
+                record = record.model_copy(update={"subfolder_digits": record.target._choose_digits(total)})
+                make_folder(out)
+                _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
+            if choice is not None:
+                choice.save(out)
+            for folder in record.target.folders:
+                make_folder(out / folder)
+        except OSError as error:
+            raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
+        if not is_new:
+            followed = apply_changes(dataset, out, record, changes, relist=not retry and is_moved(out))
+    shapes = None if record.crops is None else Shapes(record.crops, config)
+    samples_done, notes = sum(samples[part] for part in done), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None
     plan = ExportPlan(dataset, out, record, parts, total, samples_done, done, drivers, chosen, shapes, notes, repeats)
-    return replace(plan, _left_out=changes.reasons, _followed=followed, _refused=refused)
+    return replace(plan, _left_out=changes.left_out, _followed=followed, _refused=refused)
 
 
-def _follow_review(dataset: Path, out: Path, record: ExportRecord, moved_here: bool = False) -> Followed:
-    """Make the clips that ``out`` has cut follow drops and captions, under its lease. It is to have this ``record``."""
-    parts, reopened = DatasetRecord.load(dataset).manifest.blocks, False
-
-    def reopen() -> bool:
-        nonlocal reopened
-        was_complete, reopened = read_record(out).complete, True
-        record.model_copy(update={"complete": False}).write(out / RECORD)
-        return was_complete
-
-    with Lease(lease_path(out), "export"):
-        try:
-            followed = follow(
-                dataset,
-                out,
-                record.target,
-                record.lengths,
-                record.caption,
-                parts,
-                reopen,
-                moved_here,
-                record._gets_stills,
-            )
-            if reopened and not any(_find_clips(out, message=LOST)):
-                record.write(out / RECORD)
-            update_catalogue(out)
-        except OSError as error:
-            raise unwritable(out, error) from None
-    return followed
+def _choose(
+    dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord, config: CurationConfig
+) -> tuple[tuple[frozenset[str], ...] | None, Choice | None]:
+    """The clips of each part that the condition and the selection leave, or None for all; and the choice to store."""
+    if record.selection is None:
+        return None if record.where is None else _meeting(dataset, base, record.where, out), None
+    # A sample does not say how far it goes on with window.longer_s, so it counts as the longest.
+    lengths = record.lengths[-1:] if config.window.longer_s else record.lengths
+    seconds = [record.target.written(each) / record.target.fps for each in lengths]
+    done = committed_parts(out, base.manifest.blocks)
+    choice = select(dataset, base, out, record.selection, record.where, seconds, done)
+    return choice.parts, choice
 
 
-def _reopened(
-    dataset: Path, out: Path, record: ExportRecord, parts: int, chosen: tuple[frozenset[str], ...] | None
-) -> list[Path]:
-    """Write the incomplete ``record``, and do :func:`remove_borrowers` under the lease."""
-    with Lease(lease_path(out), "export"):
-        try:
-            record.write(out / RECORD)
-            return remove_borrowers(dataset, out, record.target, record.lengths, parts, chosen)
-        except OSError as error:
-            raise unwritable(out, error) from None
-
-
-def _chosen(
-    dataset: Path, base: DatasetRecord, where: str, out: Path, done: Collection[int]
-) -> tuple[frozenset[str], ...]:
-    """The samples of each part that meet ``where``. In the parts that are ``done``, they must be those of the export."""
+def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
+    """The samples of each part that meet ``where``. In committed parts, they must be the export's, apart from drops."""
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    meet = frozenset(select_ids(SampleTable(dataset, base), where).to_pylist())
-    if not meet:
+    table = SampleTable(dataset, base)
+    if not (meet := frozenset(select_ids(table, where).to_pylist())):
         raise UserError(f"no kept clip meets: {where}")
-    ledgers = fragments(dataset, ["clip_id"], range(base.manifest.blocks))
-    chosen = tuple(meet.intersection(ledger["clip_id"].to_pylist()) for _, ledger in ledgers)
-    if any(set(rows["clip_id"].to_pylist()) != chosen[part] for part, rows in _read_fragments(out, done, ["clip_id"])):
-        raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
-    return chosen
-
-
-def read_record(out: AnyPath) -> ExportRecord:
-    """The record of the export ``out``. Raises :class:`UserError` if it is damaged, and ``OSError`` if there is none."""
-    out = location(out)
-    return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
+    ids = [ledger["clip_id"] for _, ledger in fragments(dataset, ["clip_id"], range(base.manifest.blocks))]
+    chosen = [meet.intersection(each.to_pylist()) for each in ids]
+    dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
+    for part, rows in _read_fragments(out, committed_parts(out, len(ids)), ["clip_id"]):
+        held = frozenset(rows["clip_id"].to_pylist()).intersection(ids[part].to_pylist())
+        if (held ^ chosen[part]) - dropped:
+            raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
+        chosen[part] |= held
+    return tuple(chosen)
 
 
 def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
@@ -428,33 +324,16 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
     Returns the number of clips that went. If some of them must be cut again, the export is left incomplete. Raises
     :class:`UserError` if it cannot be read or changed.
     """
-    dataset, out = location(dataset), location(out)
-    base, record = DatasetRecord.load(dataset), read_record(out)
-    target, parts = record.target, base.manifest.blocks
+    return _follow(location(dataset), location(out), "takedowns").removed
 
-    def is_whole() -> bool:
-        return record.complete and len(committed_parts(out, parts)) == parts
 
-    def reopen() -> None:
-        record.model_copy(update={"complete": False}).write(out / RECORD)
-
-    losses = find_losses(dataset, out, target, parts)
-    takedowns = len(read_receipts(dataset)) if is_remote(out) else 0
-    try:
-        if remove_taken_down(dataset, out, target, reopen) or losses or not is_whole():
-            unfinished = not is_whole() and not (takedowns and takedowns == record.takedowns)
-            reopen()
-            remove_losses(out, target, record.lengths, parts, losses, unfinished=unfinished)
-        forget_taken_down(dataset, out)
-        update_catalogue(out)
-        complete = is_whole() and not any(loss.bereft for loss in losses)
-        state = {"dataset": base.checksum, "complete": complete, "takedowns": takedowns}
-        record.model_copy(update=state).write(out / RECORD)
-    except OSError as error:
-        raise UserError(
-            f"cannot change {out}: {error.strerror}; free some space or fix its permissions, then run the same command again"
-        ) from None
-    return sum(loss.exported for loss in losses)
+def _follow(dataset: Path, out: Path, scope: Scope) -> Followed:
+    """Update ``out``, whose lease the caller holds, as far as that takes no cutting."""
+    changes = plan_changes(dataset, out, record := read_record(out), scope)
+    if scope == "takedowns":
+        takedowns = len(read_receipts(dataset)) if is_remote(out) else 0
+        record = record._following(changes.base).model_copy(update={"takedowns": takedowns})
+    return apply_changes(dataset, out, record, changes)
 
 
 def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None:
@@ -522,15 +401,17 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
     if RECORD not in names:
         raise UserError(f"{out} exists and is not an export; choose another --out")
     before = read_record(out)
-    if before.dataset not in (record.dataset, *base.continues) and (since := told_of([dataset])):
+    if not before._is_of(base) and (since := told_of([dataset])):
         raise UserError(
             f"{out} was exported from another state of the dataset, and {since[0]}; delete {out}, which may still hold them, "
             "and export again"
         )
     before = before.model_copy(update={"caption": record.caption})  # the prompts follow
-    if before.dataset in base.continues:
-        before = before.model_copy(update={"dataset": record.dataset, "complete": False})
-    own = {name: getattr(record, name) for name in ("skeleton", "references", "subfolder_digits", "takedowns")}
+    if before.dataset != base.checksum and before._is_of(base):
+        before = before._following(base).model_copy(update={"complete": False})
+    own = {
+        name: getattr(record, name) for name in ("skeleton", "references", "subfolder_digits", "takedowns", "shards")
+    }
     if before.model_copy(update={"complete": False, **own}) != record:
         sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"
         shape = (

@@ -11,22 +11,26 @@ import ray
 
 from faceloom.curation._pipeline.fetch import remote_source
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._clip_files import changing, recover, remove_strays, remove_unfinished
-from faceloom.curation.exports._left_out import STATE, find_changes, settled
+from faceloom.curation.exports._clip_files import changing, follow_rows, remove_strays, remove_unfinished
 from faceloom.curation.exports._mirror import update_catalogue
 from faceloom.curation.exports._precuts import can_precut
 from faceloom.curation.exports._recut import return_recut_texts
 from faceloom.curation.exports._still_files import follow_stills
-from faceloom.curation.exports._takedown import remove_uncommitted
+from faceloom.curation.exports._updating.planner import plan_changes
+from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import ClipCutter, Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import (
+    _STATE,
     _find_fragment,
+    _list_clips,
+    _list_settled,
     _read_fragments,
+    _store_record,
     committed_parts,
     write_fragment,
-    write_lists_of,
 )
-from faceloom.curation.exports.plan import RECORD, ExportPlan, ExportRecord
+from faceloom.curation.exports.plan import ExportPlan, ExportRecord
+from faceloom.curation.exports.targets import _write_lists
 from faceloom.errors import UserError
 from faceloom.runtime._runner import Runner, unwritable
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
@@ -84,7 +88,6 @@ class ExportRunner(Runner[KeptClip, Cut]):
             raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
         if self._checksums is not None:
             self._checksums.remove_unfinished_writes()
-        recover(plan.out, plan.target)
         try:
             # Only when a better clip has been cut is it known whether its copy is needed.
             while self._follow_dataset():
@@ -92,7 +95,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
                     return False
                 if plan.record.references and not is_remote(plan.out):
                     # A clip that is cut again may get other references. No row would tell of the earlier ones.
-                    remove_uncommitted(plan.out, plan.target, plan.parts)
+                    follow_rows(plan.out, plan.target)
                 with changing(plan.out, plan.target):
                     self._engine(resources).run()
                 self._plan = replace(
@@ -106,22 +109,23 @@ class ExportRunner(Runner[KeptClip, Cut]):
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
         if plan.record._gets_stills:
             follow_stills(plan.dataset, plan.out, plan.target)
-        write_lists_of(plan.out, plan.target, plan.record.lengths, range(plan.parts))
+        clips = _list_clips(plan.out, range(plan.parts))
+        plan._followed.copies += _write_lists(plan.out, plan.target, plan.record.lengths, clips)
         update_catalogue(plan.out)
-        plan.record.model_copy(update={"complete": True}).write(plan.out / RECORD)
+        _store_record(plan.out, plan.record.model_copy(update={"complete": True}))
         return True
 
     def _follow_dataset(self) -> bool:
         """Remove what the dataset leaves out, and plan what is needed after all. Returns whether a part is left."""
         plan = self._plan
-        changes = find_changes(plan.dataset, plan.out, plan.done, plan.chosen)
+        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
         self._watch.check()
-        committed = committed_parts(plan.out, plan.parts)
-        changes.apply(plan.out, plan.target, committed)
-        staying = sum(len(settled(rows, changes.reasons)) for _, rows in _read_fragments(plan.out, committed, STATE))
+        unfinished = plan.record.model_copy(update={"complete": False})
+        plan._followed.copies += apply_changes(plan.dataset, plan.out, unfinished, changes).copies
+        staying = sum(len(_list_settled(rows)) for _, rows in _read_fragments(plan.out, changes.parts, _STATE))
         samples_done = min(staying - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
-            plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.reasons
+            plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done)

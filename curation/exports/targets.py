@@ -17,6 +17,7 @@ from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Literal, NamedTuple
 
 from faceloom.curation.exports import _readme, _recipes, _sizes
+from faceloom.curation.exports._dataset_toml import write_dataset_toml
 from faceloom.curation.exports._frames import Frames, Lengths, as_option, is_auto, parse_frames
 from faceloom.curation.exports._moving import follow_move, write_script
 from faceloom.curation.exports._relocate import BRACKETS, quote
@@ -651,8 +652,10 @@ class _Listed(NamedTuple):
     voiced: bool
 
 
-def _write_lists(out: Path, target: Target, lengths: Lengths, clips: Iterable[_Listed]) -> None:
-    """The same, without holding the clips in memory."""
+def _write_lists(
+    out: Path, target: Target, lengths: Lengths, clips: Iterable[_Listed], unchanged: bool = False
+) -> list[Path]:
+    """The same, without holding the clips in memory. See :func:`write_dataset_toml` for ``unchanged`` and the result."""
     buckets: set[tuple[Size, int]] = set()
     lists: dict[str, IO[bytes]] = {}
     stills, clips = target._list_stills(out), iter(clips)
@@ -690,12 +693,12 @@ def _write_lists(out: Path, target: Target, lengths: Lengths, clips: Iterable[_L
         for name in named:
             lists[name].seek(0)
             write_atomic(out / name, partial(shutil.copyfileobj, lists[name]))
+    copies = []
     for name, text in files.items():
-        # The dataset's file only describes the clips, so it must follow them.
         if name != _recipes.DATASET:
             _recipes.write_settings(out / name, text)
         else:
-            write_atomic(out / name, text.encode())
+            copies = write_dataset_toml(out, text, unchanged)
     if target.recipe is _recipes.musubi:  # the last clip of a bucket may have been taken down or dropped
         remove_files([path for path in find_files(out, _recipes.MUSUBI_LISTS) if path.name not in named])
     if files:
@@ -703,6 +706,7 @@ def _write_lists(out: Path, target: Target, lengths: Lengths, clips: Iterable[_L
     arguments = target._spell_arguments("$EXPORT", contents, sizes)
     readme = _readme.compose_readme(target._guide, contents, arguments, relocates=bool(files))
     _recipes.write_settings(out / _readme.README, readme, "<!-- {} -->")
+    return copies
 
 
 def _make_row(target: Target, clip: _Listed, size: Size) -> dict[str, Any]:

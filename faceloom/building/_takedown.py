@@ -13,7 +13,8 @@ from faceloom.building._request import Request
 from faceloom.curation.audit.page.page import is_page_of
 from faceloom.curation.exports._still_files import restore_list
 from faceloom.curation.exports._stills import list_stills
-from faceloom.curation.exports.plan import follow_takedowns, read_record
+from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports.plan import _follow, read_record
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Manifest, is_manifest, open_manifest, record_batches, write_batches
 from faceloom.errors import UserError
@@ -102,10 +103,12 @@ class Beside:
 
     def _clear_export(self, export: Path) -> Iterator[str]:
         stills = len(list_stills(export))
-        gone = {"clip": follow_takedowns(self.dataset, export), "still": stills - len(list_stills(export))}
+        followed = _follow(self.dataset, export, "takedowns")
+        gone = {"clip": followed.removed, "still": stills - len(list_stills(export))}
         if told := " and ".join(counted(number, noun) for noun, number in gone.items() if number):
             rest = "" if read_record(export).complete else "; run the command that made it again to complete it"
             yield f"{export}: {told} removed{rest}"
+        yield from Followed(copies=followed.copies).notes(read_record(export).target)
 
     def _is_outdated(self, page: Path) -> bool:
         receipts = (self.dataset / RECEIPTS_FOLDER / each.name for each in read_receipts(self.dataset) if each.files)
@@ -128,7 +131,7 @@ def _staying(manifest: Manifest, taken_down: KeptOut) -> Iterator[pa.RecordBatch
 
 def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
     try:
-        return read_record(folder).dataset in (record.checksum, *record.continues)
+        return read_record(folder)._is_of(record)
     except (UserError, FileNotFoundError, PermissionError):
         return False
     except OSError as error:

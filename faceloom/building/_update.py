@@ -18,12 +18,14 @@ from faceloom.curation.exports._frames import as_option
 from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports.display import empty_note
 from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
-from faceloom.curation.exports.plan import RECORD, ExportPlan, _follow_review, _resumed, read_record
+from faceloom.curation.exports.plan import RECORD, ExportPlan, _follow, _resumed, read_record
 from faceloom.curation.exports.run import ExportRunner, _finish_without_cutting
 from faceloom.errors import UserError
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.failures import failure_lines
+from faceloom.runtime.lease import Lease
+from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.leases import writing
@@ -50,11 +52,10 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
     of_cuts = _follow_cuts(dataset, address)
     find_people(dataset, "export")  # a review may have ended between a merge and its effect
     update_stills(dataset, Wishes(), address)
-    plan = _resumed(dataset, export)
-    if not is_moved(export):
-        return [*_updated(plan, address), *of_cuts]
-    notes = _follow_review(dataset, export, read_record(export), moved_here=True).notes(plan.target)
-    return [*_updated(plan, address, "the export's lists now have the paths of this folder"), *notes, *of_cuts]
+    unchanged = (
+        "the export's lists now have the paths of this folder" if is_moved(export) else "the export was up to date"
+    )
+    return [*_updated(_resumed(dataset, export), address, unchanged), *of_cuts]
 
 
 def _follow_cuts(dataset: Path, address: str | None) -> list[str]:
@@ -96,12 +97,13 @@ def follow_beside(dataset: Path, address: str | None) -> list[str]:
     if may_cut and (dataset / DECISIONS_NAME).exists() and not record.target.paired:
         summary, *notes = _updated(_resumed(dataset, export), address, unchanged="")
     else:
-        followed = _follow_review(dataset, export, record)
+        with Lease(lease_path(export), "export"):
+            followed = _follow(dataset, export, "review")
         summary, notes = followed.summary(), list(followed.notes(record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
 
 
-def _updated(plan: ExportPlan, address: str | None, unchanged: str = "the export was up to date") -> list[str]:
+def _updated(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
     before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
     cut = not _finish_without_cutting(plan)
     if cut:

@@ -71,3 +71,9 @@ def test_the_trips_name_files_that_exist():
         for path in (ROOT / room).rglob("*")
     }
     assert [name for name in named if not any(file == name or file.endswith(f"/{name}") for file in files)] == []
+
+
+def test_one_module_writes_the_outcomes_and_the_record_of_an_export():
+    writes = re.compile(r"(write\w*|remove_files)\(\[?(fragment_path|[\w.]+ / RECORD\b)")
+    files = [*(ROOT / "curation/exports").rglob("*.py"), *(ROOT / "faceloom/building").rglob("*.py")]
+    assert [file.name for file in files if writes.search(file.read_text("utf-8"))] == ["outcomes.py"]

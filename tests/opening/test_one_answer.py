@@ -16,7 +16,8 @@ from hypothesis import strategies as st
 import faceloom
 from faceloom._review.state import KEPT, NEW, State
 from faceloom.curation.audit.sql import ask
-from faceloom.curation.exports._left_out import find_changes
+from faceloom.curation.exports._updating.planner import plan_changes
+from faceloom.curation.exports.plan import ExportRecord
 from faceloom.curation.exports.targets import CAPTION
 from faceloom.errors import UserError
 from faceloom.shards._format import worse_copies
@@ -205,7 +206,8 @@ def test_all_readers_agree_after_any_history(start, tmp_path_factory, history):
     assert pick(opened.samples(columns, where="left_out IS NULL", scope="stored").to_pylist(), *columns) == training
     assert [sample["__key__"] for sample in ShardedDataset(root, ["meta.json"])] == keys["not_dropped"]
     assert trained_on(root) == keys["training"]
-    assert set(find_changes(root, folder, ()).reasons) == set(keys["stored"]) - set(keys["training"])
+    changes = plan_changes(root, folder, ExportRecord(dataset="", trainer="musubi", frames=9, caption=CAPTION), "all")
+    assert set(changes.left_out) == set(keys["stored"]) - set(keys["training"])
     page = State(root, None)
     shown = zip(page.clips.samples["clip_id"].to_pylist(), page.captions().to_pylist(), page.status, strict=True)
     assert [each[:2] for each in shown if each[2] in (NEW, KEPT)] == [

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.curation.exports import _left_out
+from faceloom.curation.exports import outcomes
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.outcomes import read_outcomes
 from faceloom.curation.exports.plan import prepare
@@ -70,7 +70,7 @@ def test_a_run_that_dies_between_files_and_rows_is_made_up_for(tmp_path, monkeyp
     export(built(tmp_path / "set", PROXY, OTHER))
     dataset = built(tmp_path / "set", PROXY, OTHER, CAMERA)
     with monkeypatch.context() as patched:
-        patched.setattr(_left_out, "write_table", lambda *_: 1 / 0)
+        patched.setattr(outcomes, "write_table", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             export(dataset)
     assert export(dataset) == WITH_CAMERA

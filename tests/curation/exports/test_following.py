@@ -4,6 +4,8 @@ import hashlib
 import json
 import os
 import shutil
+import subprocess
+import sys
 from itertools import count
 from pathlib import Path
 
@@ -343,7 +345,7 @@ def test_an_edited_configuration_stays_and_a_moved_one_gets_its_new_paths(tmp_pa
 
     decide(dataset, "drop", b)
     released = shutil.copytree(
-        both, tmp_path / "released", ignore=shutil.ignore_patterns("relocate.py", "*places.json")
+        both, tmp_path / "released", ignore=shutil.ignore_patterns("relocate.py", "*places.json", ".configuration")
     )
     assert "dataset.toml.edited-1" in " ".join(update_export(dataset, released))
     assert (released / "dataset.toml.edited-1").read_text() == (both / "dataset.toml").read_text()
@@ -466,3 +468,50 @@ def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, foo
         assert any(old in name for name in tree(out)) != is_new
         assert read_fragment(out, 0)["message"].to_pylist() == [REPLACED, None]
         shutil.rmtree(out)
+
+
+def test_a_takedown_deletes_what_a_killed_script_was_writing(tmp_path, footage):
+    dataset, out, _ = three(tmp_path, footage)
+    out = out.rename(tmp_path / "new")
+    dying = "import os, pathlib, relocate; pathlib.Path.replace = lambda *_: os._exit(1); relocate.main()"
+    subprocess.run([sys.executable, "-BESc", dying], cwd=out)
+    (left,) = out.glob(".*")
+    take([dataset], Request(sources=("b",)))
+    follow_takedowns(dataset, out)
+    assert not left.exists()
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_an_edited_configuration_outlasts_takedowns_and_is_copied_when_it_must_change(tmp_path, footage, released):
+    dataset, out, _ = three(tmp_path, footage)
+    if released:
+        (out / "outcomes/.configuration").unlink(missing_ok=True)
+    (out / "dataset.toml").write_text(mine := (out / "dataset.toml").read_text() + "num_repeats = 5\n")
+    for source, name in (("a", "dataset.toml"), ("b", "dataset.toml.edited-1"), ("c", "dataset.toml.edited-1")):
+        take([dataset], Request(sources=(source,)))  # only b is square
+        follow_takedowns(dataset, out)
+        assert [path.name for path in out.glob("dataset.toml*") if path.read_text() == mine] == [name]
+
+
+def test_a_refusal_changes_nothing_and_a_drop_is_no_reason_for_one(tmp_path, footage):
+    a, b, c = samples = [Sample(name) for name in "abc"]
+    dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "out"
+    where = "left_out IS NULL AND caption IS NULL"
+    export(dataset, "musubi", where=where)
+    before, captioned = tree(out), decide(dataset, "caption", b.id, text="new")
+    decide(dataset, "drop", a.id)
+    with pytest.raises(UserError, match="selects other clips"):
+        export(dataset, "musubi", where=where)
+    assert tree(out) == before
+    undo(dataset, captioned)
+    export(dataset, "musubi", where=where)
+    assert set(prompts(out)) == {b.id, c.id}
+
+
+def test_a_state_is_not_read_from_its_message(tmp_path, footage):
+    dataset, out = dataset_of(tmp_path, footage, [clip := Sample("a")], with_people=False), tmp_path / "out"
+    made = decide(dataset, "drop", clip.id)
+    export(dataset, "musubi")
+    pq.write_table(read_fragment(out, 0).set_column(5, "message", [["in other words"]]), fragment_path(out, 0))
+    undo(dataset, made)
+    assert update_export(dataset, out) == ["1 clip cut"]

@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from faceloom.curation.audit.explain import explain
-from faceloom.curation.exports import _left_out
+from faceloom.curation.exports._updating import writer
 from faceloom.curation.exports.plan import prepare
 from faceloom.shards._format.people import SCHEMA, with_choice, write_people
 from faceloom.shards._selecting.selection import selection_of
@@ -61,7 +61,9 @@ def test_an_amount_is_taken_from_those_who_are_chosen_now(tmp_path, seed):
         assert export(choose(dataset, chosen), selection=selection)[0] == wanted
 
 
-@pytest.mark.parametrize(("dies_in", "name"), [(_left_out, "remove_files"), (Pretending, "_commit")])
+@pytest.mark.parametrize(
+    ("dies_in", "name"), [(writer, "remove_files"), (writer, "follow_rows"), (Pretending, "_commit")]
+)
 def test_a_run_that_dies_after_a_new_choice_is_made_up_for(tmp_path, monkeypatch, dies_in, name):
     dataset, selection = built(tmp_path / "set", ANNA, BOB), selection_of(take="2samples")
     export(choose(dataset, ["anna"]), selection=selection)

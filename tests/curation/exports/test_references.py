@@ -18,7 +18,7 @@ import yaml
 
 from faceloom.building._request import Request as BuildRequest
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._references.losing import LOST
+from faceloom.curation.exports._states import LOST
 from faceloom.curation.exports._words import Transcript, Word, prompt, with_references
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.cutting import ClipCutter

@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from faceloom.cli.options import TRAINERS
+from faceloom.curation.exports._clip_files import remove_files
 from faceloom.curation.exports._references.voices import with_voices
-from faceloom.curation.exports._takedown import Loss, remove_losses
 from faceloom.curation.exports.targets import TARGETS, write_lists
 from faceloom.errors import UserError
 
@@ -172,11 +172,9 @@ def test_each_clip_has_its_pose_video_unless_a_release_began_the_export(trainer,
 def test_a_takedown_clears_the_latents_of_the_trainer(tmp_path, trainer, cached, others_stay):
     hers, his = (tmp_path / cached.format(digit * 16) for digit in "01")
     hers.parent.mkdir(parents=True)
-    (tmp_path / "outcomes").mkdir()
-    for path in (hers, his, tmp_path / "outcomes/part-00000.parquet"):
+    for path in (hers, his):
         path.touch()
-    loss = Loss(0, frozenset({"0" * 16}), cut_again=True, exported=1)
-    remove_losses(tmp_path, TARGETS[trainer], 9, 0, [loss], unfinished=False)
+    remove_files(tmp_path, TARGETS[trainer], {"0" * 16})
     assert (hers.exists(), his.exists()) == (False, others_stay)
 
 

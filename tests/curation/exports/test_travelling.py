@@ -20,7 +20,6 @@ from PIL import Image
 from faceloom.curation.exports._references.voices import with_voices
 from faceloom.curation.exports._relocate import PLACES, SCRIPT, Move
 from faceloom.curation.exports._still_buckets import choose_buckets
-from faceloom.curation.exports._takedown import remove_losses
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import SCHEMA
@@ -149,15 +148,6 @@ def test_a_configuration_in_utf16_moves_too_and_other_files_stay(tmp_path, encod
         list_clips(out, "ai-toolkit", {})
     assert (others | {"mine.yaml": text.format(out).encode(encoding)}).items() <= contents(out).items()
     assert trained(out, "ai-toolkit") == set(out.glob("*/*g"))
-
-
-def test_a_takedown_deletes_what_a_killed_script_was_writing(tmp_path):
-    out = made(tmp_path / "old", "musubi").rename(tmp_path / "new")
-    dying = "import os, pathlib, relocate; pathlib.Path.replace = lambda *_: os._exit(1); relocate.main()"
-    subprocess.run([sys.executable, "-ESc", dying], cwd=out)
-    (left,) = out.glob(".*")
-    remove_losses(out, TARGETS["musubi"], (9, 17), 0, [], unfinished=False)
-    assert not left.exists()
 
 
 @pytest.mark.parametrize("trainer", TRAINERS)

@@ -1,0 +1,102 @@
+"""``export.json``: the options of an export, and the state of the dataset that it follows."""
+
+import hashlib
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pydantic import Field
+
+from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation.exports._frames import Lengths
+from faceloom.curation.exports._references.voices import with_voices
+from faceloom.curation.exports.targets import Target, target_of
+from faceloom.shards._format.record import SealedRecord
+from faceloom.shards._format.storage import read_bytes
+from faceloom.shards._selecting.selection import Selection
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import AnyPath, location
+
+RECORD = "export.json"
+
+
+class ExportRecord(SealedRecord):
+    """``export.json``: what an export is made of. Another run must not add clips that were made otherwise."""
+
+    dataset: str
+    """The dataset's checksum."""
+    trainer: str
+    frames: int
+    """Of the longest clips."""
+    caption: str
+    fps: int | None = Field(None, exclude_if=lambda fps: fps is None)
+    """The rate of ``--fps``."""
+    pairs: str | None = Field(None, exclude_if=lambda pairs: pairs is None)
+    """The fingerprint of the pairs, if the model learns from some."""
+    complete: bool = False
+    where: str | None = Field(None, exclude_if=lambda where: where is None)
+    """The condition of ``--where``."""
+    crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
+    """Sizes and framing, unless clips have the crops of their samples."""
+    skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
+    """Whether clips have skeletons. Released versions wrote none."""
+    selection: Selection | None = Field(None, exclude_if=lambda selection: selection is None)
+    """Caps, ``--take`` and ``--seed``."""
+    other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
+    """Whether a model that trains on audio also gets listeners, and people who speak at once."""
+    shorter: tuple[int, ...] = Field((), exclude_if=lambda shorter: not shorter)
+    """The other lengths that a clip may have, ascending."""
+    references: bool = Field(False, exclude_if=lambda references: not references)
+    """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
+    voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
+    """Whether clips come with their person's voice from another clip."""
+    subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
+    """So many digits at the start of a clip's id name the subfolder of its files."""
+    takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
+    """How many receipts a remote export has followed. Only a new one is worth a listing of all its files."""
+    shards: str | None = Field(None, exclude_if=lambda shards: shards is None)
+    """A hash of the dataset's tars. They stay the same if its record is lost and made again."""
+
+    def _is_of(self, base: DatasetRecord) -> bool:
+        """Whether this export was made of the dataset ``base``, as it is or as it was."""
+        return self.dataset in (base.checksum, *base.continues) or self.shards in _hash_shards(base)
+
+    def _following(self, base: DatasetRecord) -> "ExportRecord":
+        """The record for the present state of its dataset."""
+        if self.dataset == base.checksum:
+            return self
+        hashes = [*_hash_shards(base)]
+        return self.model_copy(update={"dataset": base.checksum, "shards": hashes[-1] if hashes else None})
+
+    @property
+    def _gets_stills(self) -> bool:
+        """A condition is about samples, so no still meets it."""
+        return self.where is None and self.target._takes_stills
+
+    @property
+    def lengths(self) -> Lengths:
+        """All lengths."""
+        return (*self.shorter, self.frames)
+
+    @property
+    def target(self) -> Target:
+        """What the trainer reads."""
+        target = target_of(self.trainer, self.fps)
+        target = with_voices(target) if self.voice_references else target
+        silent = target.together and self.crops is None
+        return replace(
+            target, skeleton=self.skeleton, track=None if silent else target.track, _digits=self.subfolder_digits
+        )
+
+
+def read_record(out: AnyPath) -> ExportRecord:
+    """The record of the export ``out``. Raises :class:`UserError` if it is damaged, and ``OSError`` if there is none."""
+    out = location(out)
+    return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
+
+
+def _hash_shards(base: DatasetRecord) -> Iterator[str]:
+    """A hash of the settings and the first block, of the first two blocks, and so on."""
+    digest = hashlib.sha256(base.config_fingerprint.encode())
+    for file in base.shards:
+        digest.update(file.sha256.encode())
+        yield digest.hexdigest()

@@ -1,0 +1,233 @@
+"""Compares an export with what it should hold, and names one action for each clip that differs. Writes nothing."""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from functools import cache, cached_property
+from itertools import chain
+from pathlib import Path
+from typing import Any, Literal
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.exports._clip_files import list_files
+from faceloom.curation.exports._clip_ids import ClipIds
+from faceloom.curation.exports._recaptioning import find_outdated
+from faceloom.curation.exports._record import ExportRecord
+from faceloom.curation.exports._references.origins import KINDS, has_origins
+from faceloom.curation.exports._references.samples import Chosen, kept_samples
+from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refused, read_state
+from faceloom.curation.exports.outcomes import _open_fragments, committed_parts, drivers_of
+from faceloom.curation.exports.targets import ASIDE
+from faceloom.shards._contents.columns import Sources
+from faceloom.shards._format.left_out import despite, reasons_of, unwanted
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards.dataset import DatasetRecord
+
+Scope = Literal["takedowns", "review", "all", "run"]
+"""What exported clips follow. ``review`` adds drops and captions to ``takedowns``. ``all`` adds copies and chosen people,
+for a caller that can cut what takes their place. ``run`` is ``all`` while clips are cut: samples and captions are settled."""
+_LENDERS = [f"{kind}_sample" for kind in KINDS]
+_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDERS]
+_OF_SAMPLES = pa.schema(dict.fromkeys(("clip_id", "dataset"), pa.string()))
+_Row = dict[str, Any]
+
+
+class Action(Enum):
+    """The first two move a clip's files, and the others delete them."""
+
+    SET_ASIDE = auto()
+    RESTORE = auto()
+    LEAVE_OUT = auto()
+    CUT = auto()
+    CUT_FOR_REFERENCE = auto()
+    FORGET = auto()
+    """The clip loses its row, too."""
+
+
+@dataclass
+class Changes:
+    """How the committed ``parts`` of an export differ from its dataset, which has the record ``base``."""
+
+    scope: Scope
+    base: DatasetRecord
+    parts: list[int]
+    chosen: frozenset[str] | None
+    left_out: Mapping[str, Reason]
+    actions: dict[int, dict[str, Action]] = field(default_factory=dict)
+    erased: set[str] = field(default_factory=set)
+    """The clips that show something which the dataset no longer has."""
+    lacking: set[int] = field(default_factory=set)
+    """The parts that need a clip to be cut."""
+    refused: dict[int, set[str]] = field(default_factory=dict)
+    """By part, the failed clips that are worth another try."""
+    recaptioned: set[int] = field(default_factory=set)
+    """The parts whose prompts may be outdated."""
+
+    @property
+    def done(self) -> frozenset[int]:
+        """The parts that are whole after the actions."""
+        return frozenset(self.parts) - self.lacking
+
+    def is_unwanted(self, clip: str) -> bool:
+        """Whether the export is known not to need this clip."""
+        return clip in self.left_out or (self.chosen is not None and clip not in self.chosen)
+
+
+def plan_changes(dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen = None) -> Changes:
+    """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table."""
+    return _Planner(dataset, out, record, scope, chosen).plan()
+
+
+class _Planner:
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen) -> None:
+        self._dataset, self._out, self._record, self._target = dataset, out, record, record.target
+        self._scope, self._chosen, self._base = scope, chosen, DatasetRecord.load(dataset)
+        self._parts = committed_parts(out, self._base.manifest.blocks)
+        self._read = _open_fragments(out, _COLUMNS)
+        self._wanted = None if chosen is None else frozenset[str]().union(*chosen)
+        self._sources = Sources(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
+        self._left_out = self._find_reasons()
+
+    def plan(self) -> Changes:
+        changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out)
+        has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
+        for part in self._parts:
+            self._plan_part(part, changes, has_clips)
+        if self._parts and self._scope in ("review", "all"):
+            outdated = find_outdated(self._dataset, self._out, self._target, self._record.caption, self._parts)
+            changes.recaptioned.update(part for part, _ in outdated)
+            changes.recaptioned.update(part for part, own in changes.actions.items() if Action.RESTORE in own.values())
+        return changes
+
+    def _find_reasons(self) -> dict[str, Reason]:
+        """A copy takes the place of a better clip that is not chosen, has failed or is unfit."""
+        left_out, missing = self._sources.left_out, set[str]()
+        if better := set(left_out["instead"].combine_chunks().flatten().to_pylist()):
+            missing = set() if self._wanted is None else better - self._wanted
+            for rows in map(self._read, self._parts):
+                unexported = rows.filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
+                missing.update(row["clip_id"] for row in unexported if read_state(row) in (State.FAILED, State.UNFIT))
+        dropped, shared = set(self._sources.barred["clip_id"].to_pylist()), cache(Reason)
+        messages = reasons_of(despite(left_out, pa.array(missing, pa.string())))
+        return {
+            clip: shared(State.DROPPED if clip in dropped else State.UNWANTED, text) for clip, text in messages.items()
+        }
+
+    def _plan_part(self, part: int, changes: Changes, has_clips: Callable[[], bool]) -> None:
+        fragment = self._read(part)
+        ids = set(fragment["clip_id"].to_pylist())
+        samples = ids if self._scope == "run" else set(self._samples[part]["clip_id"].to_pylist())
+        wanted = samples if self._chosen is None else set(self._chosen[part])
+        gone, bereft = ids - samples, set(self._find_bereft(part, fragment, ids - samples))
+        forgotten, borrowing = gone | (ids - wanted), set(self._find_borrowers(fragment))
+        # Most clips stay exported, and cost no Python row.
+        named = pa.array([*forgotten, *bereft, *borrowing, *filter(self._left_out.__contains__, ids)], pa.string())
+        is_open = pc.or_(pc.is_in(fragment["clip_id"], named), pc.not_equal(fragment["outcome"], "exported"))
+        for row in fragment.filter(is_open).to_pylist():
+            clip, state = row["clip_id"], read_state(row)
+            if clip in forgotten:
+                action: Action | None = Action.FORGET
+            elif clip in bereft or (clip in borrowing and clip not in self._left_out):
+                action = Action.LEAVE_OUT if clip in self._left_out else Action.CUT_FOR_REFERENCE
+            else:
+                action = self._choose_action(row, state, lends=self._is_untraced(fragment))
+            if action is not None:
+                changes.actions.setdefault(part, {})[clip] = action
+            elif state is State.FAILED and is_refused(row["stage"], row["error"], has_clips()):
+                changes.refused.setdefault(part, set()).add(clip)
+            if action in (Action.CUT, Action.CUT_FOR_REFERENCE) or (action is None and state is State.WAITING):
+                changes.lacking.add(part)
+        changes.erased |= gone | bereft
+        if wanted - ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
+            changes.lacking.add(part)
+
+    def _choose_action(self, row: _Row, state: State, *, lends: bool) -> Action | None:
+        """For a clip that the dataset still has. One that ``lends`` its image even if it is unfit must record a drop."""
+        if (reason := self._left_out.get(row["clip_id"])) is None:
+            if state is State.ASIDE:
+                return Action.RESTORE if self._is_whole(row) else Action.CUT
+            return Action.CUT if state in (State.DROPPED, State.UNWANTED) else None
+        if state is State.EXPORTED and not self._follows(row["clip_id"]):
+            return None
+        if state is State.UNFIT and not (lends and reason.state is State.DROPPED):
+            return None
+        if state in WITH_FILES and reason.state is State.DROPPED:
+            return None if (state, row["message"]) == (State.ASIDE, reason.message) else Action.SET_ASIDE
+        return None if (state, row["message"]) == reason else Action.LEAVE_OUT
+
+    def _follows(self, clip: str) -> bool:
+        """Whether the dataset leaves ``clip`` out for a reason within the scope."""
+        if clip not in self._left_out or self._scope == "takedowns":
+            return False
+        return self._scope != "review" or self._left_out[clip].state is State.DROPPED
+
+    def _find_bereft(self, part: int, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
+        """The clips whose reference, voice or other video may be from something that the dataset no longer has."""
+        if self._scope == "run":
+            return
+        yield from (clip for clip, lender in _list_loans(fragment) if lender not in self._stored)
+        if gone and self._is_untraced(fragment):
+            rows = fragment.to_pylist()
+            sources = {row["source_key"] for row in rows if row["clip_id"] in gone}
+            yield from (row["clip_id"] for row in rows if row["source_key"] in sources)
+        if self._target.paired and self._scope == "takedowns":
+            if (drivers := drivers_of(fragment)) is None:
+                yield from fragment["clip_id"].to_pylist()
+            corpora, taken_down = self._samples[part]["dataset"].unique().to_pylist(), kept_out(self._dataset)
+            yield from (clip for clip, path in (drivers or {}).items() if taken_down.has_file(path, corpora))
+
+    def _find_borrowers(self, fragment: pa.Table) -> Iterator[str]:
+        """The clips whose reference or voice is from a sample that the export may no longer show."""
+        for clip, lender in _list_loans(fragment):
+            if lender in self._hidden or (self._wanted is not None and lender not in self._wanted):
+                yield clip
+        if self._left_out and self._is_untraced(fragment):
+            rows, ever, newly = fragment.to_pylist(), set(), set()
+            for row in rows:
+                if (reason := self._left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
+                    ever.add(row["source_key"])
+                    if read_state(row) not in (State.ASIDE, State.DROPPED):
+                        newly.add(row["source_key"])
+            tainted = {State.EXPORTED: newly, State.ASIDE: ever}
+            yield from (row["clip_id"] for row in rows if row["source_key"] in tainted.get(read_state(row), ()))
+
+    def _is_untraced(self, fragment: pa.Table) -> bool:
+        """Whether a reference image may be from any sample of its clip's source and part, and no column says which."""
+        return "reference" in self._target.parts and not has_origins(fragment)
+
+    def _is_whole(self, row: _Row) -> bool:
+        """Whether a clip that is set aside has all files that the trainer needs. A kill may have left some unmoved."""
+        target = self._target
+        absent = {
+            "driver_caption": True,
+            "caption": not target.loader.beside,
+            "pose": not target.skeleton,
+            "voice": row.get("voice_sample") is None,
+        }
+        parts = (part for column, part in target.columns.items() if column not in target.nullable)
+        names = (target.file(part, row["clip_id"]) for part in parts if not absent.get(part))
+        return all(name in self._aside or (self._out / name).is_file() for name in names)
+
+    @cached_property
+    def _aside(self) -> set[str]:
+        return {name for _, name in list_files(self._out / ASIDE, self._target)}
+
+    @cached_property
+    def _hidden(self) -> set[str]:
+        return set(filter(self._follows, unwanted(self._sources.left_out).to_pylist()))
+
+    @cached_property
+    def _samples(self) -> list[pa.Table]:
+        return list(kept_samples(self._dataset, self._base.manifest.blocks, _OF_SAMPLES))
+
+    @cached_property
+    def _stored(self) -> ClipIds:
+        return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in self._samples))
+
+
+def _list_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:
+    """Each clip with a sample that it borrows from."""
+    for name in _LENDERS if has_origins(fragment) else ():
+        yield from zip(*fragment.select(["clip_id", name]).drop_null().to_pydict().values(), strict=True)

@@ -1,0 +1,191 @@
+"""Applies the planner's changes. No source is read, and no video is cut.
+
+The record is marked as incomplete first, then rows change, then files follow their rows, and then the lists. So the run after
+a kill finds the rows right, and finishes the rest. Only erased files go before their rows, which alone know of them.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from faceloom.curation.exports._chosen import forget_taken_down
+from faceloom.curation.exports._clip_files import changing, follow_rows, recover, remove_files
+from faceloom.curation.exports._dataset_toml import is_unrecorded
+from faceloom.curation.exports._edits import keep_edited_lists, keep_edited_texts, remove_copies
+from faceloom.curation.exports._mirror import OUTCOMES, update_catalogue
+from faceloom.curation.exports._recaptioning import follow_captions, undo_interrupted
+from faceloom.curation.exports._record import ExportRecord, read_record
+from faceloom.curation.exports._recut import keep_recut_texts
+from faceloom.curation.exports._states import LOST, WITH_FILES, Reason, State, read_state
+from faceloom.curation.exports._still_files import follow_stills, remove_taken_down
+from faceloom.curation.exports._updating.planner import Action, Changes
+from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports.outcomes import (
+    _list_clips,
+    _read_fragments,
+    _store_fragment,
+    _store_record,
+    drivers_of,
+    with_drivers,
+    without_files,
+)
+from faceloom.curation.exports.targets import _write_lists
+from faceloom.runtime import logs
+from faceloom.runtime._runner import unwritable
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.storage import file_names, remove_temporaries
+from faceloom.storage.location import is_remote
+
+_WAITS = {
+    Action.CUT: Reason(State.WAITING, "is wanted again, and waits for the export to be run"),
+    Action.CUT_FOR_REFERENCE: Reason(State.WAITING, LOST),
+}
+_MOVES = Action.SET_ASIDE, Action.RESTORE
+_Row = dict[str, Any]
+
+
+def apply_changes(
+    dataset: Path, out: Path, record: ExportRecord, changes: Changes, *, relist: bool = False
+) -> Followed:
+    """Change ``out``, whose lease the caller holds, and give it the ``record``. It is incomplete if a clip must be cut.
+
+    With ``relist``, the trainer's lists are written even if nothing has changed. Raises :class:`UserError`.
+    """
+    try:
+        return _Writer(dataset, out, record, changes).apply(relist)
+    except OSError as error:
+        raise unwritable(out, error) from None
+
+
+class _Writer:
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes) -> None:
+        self._dataset, self._out, self._target, self._changes = dataset, out, record.target, changes
+        is_whole = len(changes.done) == changes.base.manifest.blocks
+        self._record = record.model_copy(update={"complete": record.complete and is_whole})
+        self._before = self._stored = read_record(out)
+        self._followed, self._has_changed = Followed(), False
+
+    def apply(self, relist: bool) -> Followed:
+        out, target, scope = self._out, self._target, self._changes.scope
+        if not self._before.complete:
+            recover(out, target)
+            undo_interrupted(out, target)
+        if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
+            self._begin()
+        elif not self._record.complete:
+            self._reopen()
+        if scope == "takedowns":
+            self._erase_traces()
+        self._change_clips()
+        if scope in ("review", "all") and self._changes.parts:
+            self._change_prompts()
+        if scope != "run":  # a run writes these when it has cut all clips
+            if self._has_changed:
+                self._write_lists()
+            update_catalogue(out)
+        self._store(self._record)
+        # A trainer without a known place for its cache may have one anywhere.
+        caches = {each.partition("/")[0] for each in target.caches}
+        return replace(self._followed, may_have_cache=not caches or not caches.isdisjoint(file_names(out)))
+
+    def _begin(self) -> None:
+        self._has_changed = True
+        self._reopen()
+
+    def _reopen(self) -> None:
+        """Only the lists of a complete export agree with its rows, so this is the last moment to tell the user's edits."""
+        if not self._stored.complete:
+            return
+        base, parts = self._changes.base, self._changes.parts
+        if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:  # else it has lost rows
+            self._followed.copies += keep_edited_lists(self._out, self._target, parts)
+            if is_unrecorded(self._out):
+                self._write_lists(unchanged=True)
+        self._store(self._stored.model_copy(update={"complete": False}))
+
+    def _store(self, record: ExportRecord) -> None:
+        if record != self._stored:
+            _store_record(self._out, record)
+            self._stored = record
+
+    def _write_lists(self, *, unchanged: bool = False) -> None:
+        clips = _list_clips(self._out, self._changes.parts)
+        self._followed.copies += _write_lists(self._out, self._target, self._record.lengths, clips, unchanged)
+
+    def _erase_traces(self) -> None:
+        """Delete what else may show or name something that was taken down."""
+        out, before = self._out, self._before
+        remove_taken_down(self._dataset, out, self._target, self._begin)
+        forget_taken_down(self._dataset, out)
+        if self._changes.erased:
+            remove_copies(out)
+        is_whole = before.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
+        if not is_whole and not 0 < before.takedowns == self._record.takedowns:
+            follow_rows(out, self._target)  # nothing says whose the files without a row are
+        if self._has_changed:
+            for folder in (out, out / OUTCOMES):
+                remove_temporaries(folder)
+            if log := logs.default_file(out, "export"):
+                for path in log.parent.glob(f"{log.name}*"):
+                    path.unlink()
+
+    def _change_clips(self) -> None:
+        out, target, changes = self._out, self._target, self._changes
+        if not changes.actions:
+            if not self._before.complete and not is_remote(out):
+                follow_rows(out, target, changes.is_unwanted)
+            return
+        if changes.scope != "takedowns":
+            self._followed.copies += keep_recut_texts(Replaced(self._dataset, changes.base), out, target, changes.parts)
+        deleted = {
+            row["clip_id"]: row["caption"]
+            for part, fragment in _read_fragments(out, sorted(changes.actions))
+            for row in fragment.to_pylist()
+            if changes.actions[part].get(row["clip_id"]) not in (None, *_MOVES) and read_state(row) in WITH_FILES
+        }
+        if changes.scope == "takedowns":
+            self._followed.removed = len(changes.erased.intersection(deleted))
+        else:
+            self._followed.copies += keep_edited_texts(out, target, deleted)
+        if deleted or changes.erased:
+            remove_files(out, target, changes.erased)
+        with changing(out, target):
+            for part, fragment in _read_fragments(out, sorted(changes.actions)):
+                _store_fragment(out, part, self._change_rows(fragment, changes.actions[part]))
+            follow_rows(out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased)
+
+    def _change_rows(self, fragment: pa.Table, actions: Mapping[str, Action]) -> pa.Table:
+        rows = (self._change_row(row, actions.get(row["clip_id"])) for row in fragment.to_pylist())
+        changed, drivers = pa.Table.from_pylist([*filter(None, rows)], fragment.schema), drivers_of(fragment)
+        if drivers is None and self._changes.scope != "takedowns":
+            return changed
+        erased = self._changes.erased
+        return with_drivers(changed, {clip: path for clip, path in (drivers or {}).items() if clip not in erased})
+
+    def _change_row(self, row: _Row, action: Action | None) -> _Row | None:
+        if action is None:
+            return row
+        if action is Action.RESTORE:
+            self._followed.brought_back += 1
+            return row | {"outcome": "exported", "stage": None, "message": None}
+        clip, was_exported = row["clip_id"], row["outcome"] == "exported"
+        if action is Action.SET_ASIDE:
+            self._followed.set_aside += was_exported
+            return row | {"outcome": "left out", "stage": State.ASIDE, "message": self._changes.left_out[clip].message}
+        self._followed.removed += was_exported and action not in _WAITS and self._changes.scope != "takedowns"
+        if action is Action.FORGET:
+            return None
+        reason = _WAITS.get(action) or self._changes.left_out[clip]
+        return without_files(row, reason.message) | {"stage": reason.state}
+
+    def _change_prompts(self) -> None:
+        record, followed, paths = self._record, self._followed, (self._dataset, self._out)
+        if parts := sorted(self._changes.recaptioned):
+            followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin)
+        if record._gets_stills:
+            followed.stills = follow_stills(*paths, self._target, self._begin)
+            followed.prompts += followed.stills.prompts
+            followed.edited += followed.stills.edited
