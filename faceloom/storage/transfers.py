@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from functools import cache, partial
 from logging import getLogger
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast
 
 from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
@@ -24,9 +24,6 @@ from faceloom.config import Section
 from faceloom.host import _files
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
-
-if TYPE_CHECKING:
-    from faceloom.storage._archives.paths import MemberPath
 
 logger = getLogger("faceloom.transfers")
 
@@ -251,9 +248,16 @@ def _as_os_error(error: Exception) -> Exception:
     return error
 
 
-def _as_member(path: Path) -> "MemberPath | None":
+class _Member(Protocol):
+    def read_bytes(self, start: int | None, stop: int | None) -> bytes: ...
+    def download(self, local: Path, max_bytes: int | None) -> None: ...
+    def walk_files(self) -> Iterator[dict[str, Any]]: ...
+    def list_entries(self) -> list[dict[str, Any]]: ...
+
+
+def _as_member(path: Path) -> _Member | None:
     """``path`` if it lies in an archive. Its reads of the archive come back here, and are repeated one by one."""
-    return cast("MemberPath", path) if hasattr(path, "archive") else None
+    return cast(_Member, path) if hasattr(path, "archive") else None
 
 
 def _split(path: Path) -> tuple[Any, str]:

@@ -2,6 +2,7 @@
 
 import ast
 import re
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -77,3 +78,14 @@ def test_one_module_writes_the_outcomes_and_the_record_of_an_export():
     writes = re.compile(r"(write\w*|remove_files)\(\[?(fragment_path|[\w.]+ / RECORD\b)")
     files = [*(ROOT / "curation/exports").rglob("*.py"), *(ROOT / "faceloom/building").rglob("*.py")]
     assert [file.name for file in files if writes.search(file.read_text("utf-8"))] == ["outcomes.py"]
+
+
+def test_storage_has_no_import_cycle():
+    graph = {}
+    for file in (ROOT / "faceloom/storage").rglob("*.py"):
+        nodes = [node for node in ast.walk(ast.parse(file.read_text("utf-8"))) if isinstance(node, ast.ImportFrom)]
+        modules = {
+            name for node in nodes for each in node.names for name in (node.module, f"{node.module}.{each.name}")
+        }
+        graph[".".join(file.relative_to(ROOT).with_suffix("").parts)] = modules
+    assert "faceloom.storage.location" in TopologicalSorter(graph).static_order()  # raises for a cycle

@@ -108,7 +108,7 @@ def test_what_messages_and_docs_say_to_install_is_what_the_extras_ask_for():
     extras = WheelBuilder(str(ROOT)).metadata.core.optional_dependencies
     for extra, places in {
         "app": ("animation/app.py", "docs/guides/animation.md", "docs/start/installing.md"),
-        "s3": ("faceloom/storage/location.py", "docs/guides/storage.md", "docs/start/installing.md"),
+        "s3": ("faceloom/storage/_urls.py", "docs/guides/storage.md", "docs/start/installing.md"),
     }.items():
         for place in places:
             assert f"'{extras[extra][0]}'" in (ROOT / place).read_text("utf-8"), place

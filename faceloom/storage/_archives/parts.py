@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from faceloom.storage import transfers
 from faceloom.storage._archives.entries import CHUNK_BYTES, ArchiveError, FormatError
 from faceloom.storage._archives.names import follow_parts, name_part
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote, parse_path
 
 NEAR_BYTES = 8 << 10
 """Reading over so many bytes is cheaper than another request."""
@@ -127,7 +127,7 @@ def _read_range(path: Any, start: int, stop: int) -> bytes:
 
 
 def _describe(name: str) -> _Part:
-    path: Any = location(name)
+    path: Any = parse_path(name)
     if not is_remote(path):
         if stat.S_ISREG((status := path.stat()).st_mode):
             return _Part(path.absolute(), status.st_size, str(status.st_mtime_ns), status.st_ctime_ns)

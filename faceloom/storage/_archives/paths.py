@@ -15,7 +15,7 @@ from faceloom.storage._archives.index import Index, read_index
 from faceloom.storage._archives.names import clean_name
 from faceloom.storage._archives.reading import MemberFile, is_too_large, read_chunks
 from faceloom.storage._archives.shelf import take_from_shelf
-from faceloom.storage.location import _is_url, location
+from faceloom.storage._urls import _is_url, parse_path
 from faceloom.storage.transfers import TooLarge
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ class MemberPath:
 
     @property
     def parent(self) -> Any:
-        return replace(self, member=self.member.rpartition("/")[0]) if self.member else location(self.archive).parent
+        return replace(self, member=self.member.rpartition("/")[0]) if self.member else parse_path(self.archive).parent
 
     @property
     def parents(self) -> tuple[Any, ...]:
