@@ -484,3 +484,10 @@ def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
         studio.decided = []
         code, _, error = run(*command, *(f"--set={each}" for each in SETTINGS), *flags)
         assert (code, studio.decided) == (0, decided), error
+
+
+def test_a_second_cut_names_the_videos_that_only_the_first_has(studio, tmp_path):
+    studio.build()
+    (studio.footage / "b.mp4").unlink()
+    studio.build(out=tmp_path / "cut", reuse=studio.out)
+    assert f"note: b.mp4: not in this footage, so only {studio.out} has its clips" in studio.output.getvalue()

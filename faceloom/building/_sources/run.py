@@ -99,6 +99,14 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     lines += _tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
     lines += _tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
+    for theirs, _ in known:
+        omitted = ~among(theirs["source"], listed["source"].filter(~is_missing)) & ~among(
+            theirs["source"], judged["source"]
+        )
+        omitted &= ~flags(theirs["failed"]) & flags(theirs["duplicate_of"].is_null())
+        lines += _tell(
+            theirs.filter(omitted), f"not in this footage, so only {request.reuse} has its clips; keep that build"
+        )
     if request.retry_failed or failed:
         lines.append(f"trying {counted(len(failed), 'failed clip', grouped=True)} again")
     continues = not is_missing.all() and _continues(listed, judged, missing)
