@@ -20,7 +20,8 @@ from faceloom.shards.index import DamageError, read_layer_file
 
 def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
     """Seal the dataset of ``plan``. A block is read only if it was neither just ``written`` nor sealed before."""
-    blocks, known = range(plan.record.manifest.blocks), {**_list_sealed(plan.out), **written}
+    before = DatasetRecord.load(plan.out)
+    blocks, known = range(plan.record.manifest.blocks), {**_list_sealed(plan.out, before), **written}
     unknown = [part for part in blocks if part not in known]
     groups = [unknown[at : at + VOLUME_BLOCKS] for at in range(0, len(unknown), VOLUME_BLOCKS)]
     read = map_tasks(partial(_read_blocks, plan.out.absolute()), groups, "volume")
@@ -30,6 +31,8 @@ def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
         "ledger": tuple(known[part].ledger for part in blocks),
     }
     sealed = plan.record.model_copy(update={"complete": True, **listed})
+    revisions = sealed.revisions[len(before.revisions) :]
+    sealed = sealed._succeeding(before, "growth" if not revisions else "cut" if revisions[-1].recut else "revision")
     # These come first, because no run comes back to a complete dataset.
     if len(blocks) >= LEAST_BLOCKS:
         Catalogue(plan.out, sealed).update([LEDGER], map_tasks)
@@ -39,9 +42,8 @@ def seal(plan: CurationPlan, written: Mapping[int, Written]) -> None:
         (plan.out / plan.record_name).unlink()
 
 
-def _list_sealed(root: Path) -> dict[int, Written]:
+def _list_sealed(root: Path, before: DatasetRecord) -> dict[int, Written]:
     """The blocks that are still as the last record lists them. A run deletes the volume of a block that it writes again."""
-    before = DatasetRecord.load(root)
     return {
         part: Written(before.shards[part], before.ledger[part]) for part in Catalogue(root, before).stored_parts(LEDGER)
     }

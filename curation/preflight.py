@@ -269,7 +269,7 @@ def _refuse_lost_blocks(out: Path, before: DatasetRecord, done: frozenset[int]) 
     """A run that adds clips would write these blocks empty."""
     sealed = (before if before.complete else DatasetRecord.load(out)).manifest
     if lost := [block for block in range(sealed.blocks) if block not in done and sealed.block_rows(block)]:
-        raise UserError(f"{ledger_path(out, lost[0])} is missing; restore it from a backup")
+        raise UserError(f"{ledger_path(out, lost[0])} is missing; `faceloom build` and `faceloom curate` repair that")
 
 
 def _has_planned_blocks(plan: CurationPlan) -> bool:

@@ -122,13 +122,16 @@ class Runner:
             store_lengths(plan.out, plan._pieces.lengths)
         for block in plan.never_written:
             ray.get(self.write(block, [], []))
-        if plan.blocks_left:
+        self._decide_blocks()
+        seal(plan, self._written)
+
+    def _decide_blocks(self) -> None:
+        if self._plan.blocks_left:
             self._measuring = self._measure_service()
             with self._measuring or nullcontext():
                 self.engine().run()
         self._watch.check()
         self._remove_unfinished_writes()  # a writer may have died with its node
-        seal(plan, self._written)
 
     def _remove_unfinished_writes(self) -> None:
         if not is_remote(out := self._plan.out):

@@ -25,6 +25,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
 
 _COUNTED = ["of_clip", "outcome", "rule", "error"]
+_LAST_CHANGES = 5
 
 
 @dataclass(frozen=True)
@@ -95,6 +96,7 @@ class Status:
             **({"training_samples": self._table.count()} if self._table and len(self._table.left_out()) else {}),
             "time": self.time.as_json(),
             "blocks": {"all": self.record.manifest.blocks, "committed": self.blocks},
+            **self.record.model_dump(mode="json", include={"history"}),
             "drivers": [
                 {"at_work": driver.at_work, "seen_s": round(driver.seen_s, 1), **asdict(driver.holder)}
                 for driver in self.drivers
@@ -121,6 +123,10 @@ class Status:
             lines.append(f"photos: {', '.join(told)}")
         if self._table and (note := self._table.training_note()):
             lines.append(note)
+        for number, change in [*enumerate(self.record.history, 1)][-_LAST_CHANGES:]:
+            samples = f"{counted(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
+            replaced = f", {counted(change.replaced, 'row')} replaced" if change.replaced else ""
+            lines.append(f"change {number}: {change.cause}, {samples}{replaced}")
         for driver in self.drivers:
             lines += _driver(driver)
         return lines

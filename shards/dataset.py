@@ -5,7 +5,7 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from pydantic import Field, StringConstraints
 
@@ -120,6 +120,17 @@ class _Revision(Record):
     """Whether only the cuts of reviewers have changed, and not the footage."""
 
 
+_Cause = Literal["growth", "revision", "cut", "takedown", "repair"]
+
+
+class _Change(Record):
+    """A change of a complete dataset, with the numbers of stored ``samples`` and ``replaced`` rows that it added."""
+
+    cause: _Cause
+    samples: int
+    replaced: int
+
+
 class DatasetRecord(SealedRecord):
     """``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
 
@@ -144,6 +155,17 @@ class DatasetRecord(SealedRecord):
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
     """What was decided again, oldest first."""
+    history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
+    """The changes since the dataset was first complete, oldest first. Released versions recorded none."""
+
+    def _succeeding(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
+        """The same record with the history of ``before``, and with the change since."""
+        if not before.complete:
+            return self
+        samples = sum(file.samples for file in self.shards) - sum(file.samples for file in before.shards)
+        replaced = sum(len(each.replaced) for each in self.revisions[len(before.revisions) :])
+        change = _Change(cause=cause, samples=samples, replaced=replaced)
+        return self.model_copy(update={"history": (*before.history, change)})
 
     @property
     def repacked(self) -> bool:

@@ -330,7 +330,7 @@ def _write(
     (base, base_parts), *others = layers
     labels = _read_labels(table, base, base_parts, IN_META if record._has_labels else COLUMNS)
     listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=record._has_labels)
-    written = record.model_copy(update=listed | {"continues": (), "grown_from": {}})
+    written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": ()})
     for layer, parts in others:
         assert isinstance(layer.record, LayerRecord)
         of_new_base = layer.record.model_copy(update={"base": written.checksum})

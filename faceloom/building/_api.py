@@ -51,6 +51,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     reuse: str | Path | None = None,
     retry_failed: bool = False,
     quiet: bool = False,
+    repair: bool = False,
 ) -> "BuildResult | Budget":
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
 
@@ -81,7 +82,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
 
     ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold. A file that
-    has changed is decided again; with ``retry_failed``, so are the clips that have failed.
+    has changed is decided again; with ``retry_failed``, so are the clips that have failed. A block with a missing or
+    shortened file is made again; ``repair`` reads all blocks to find other damage.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -109,6 +111,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         voice_references=voice_references,
         limit=limit,
         retry_failed=retry_failed,
+        repair=repair,
         reuse=None if reuse is None else expanded(reuse),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,

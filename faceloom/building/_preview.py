@@ -6,12 +6,14 @@ from rich.text import Text
 
 from faceloom.building._hardware import Hardware
 from faceloom.building._setup import Setup
+from faceloom.curation._repair.run import name_blocks
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.preflight import CurationPlan, PoolSizes
 from faceloom.curation.run import Runner
 from faceloom.runtime.progress import progress_display
+from faceloom.shards._repairing.damage import find_damaged
 
 if TYPE_CHECKING:
     from faceloom.curation.budget import Budget
@@ -26,6 +28,9 @@ def show_plan(setup: Setup, machine: str | None, hours: float | None) -> None:
     from faceloom.building._forecast.machines import described
 
     other = None if machine is None else described(machine)
+    if damaged := find_damaged(setup.request.dataset, thorough=setup.request.repair):
+        setup.say([f"to be repaired first: {name_blocks(damaged)}; the rest can be planned afterwards"])
+        return
     with setup.listing(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
         plan, sizes = setup.fit_plan(manifest, None, other)

@@ -60,6 +60,7 @@ class Request:
     trigger: str | None = None
     captioner: str | Path | None = None
     retry_failed: bool = False
+    repair: bool = False
     stills: int | None = None
     """Of each person. With 0 there are none, but the photos stay sources."""
 

@@ -21,6 +21,7 @@ from faceloom.building._people import sort_people
 from faceloom.building._person.choosing import choose_people
 from faceloom.building._prompts.inheriting import inherit_captions
 from faceloom.building._prompts.view import View
+from faceloom.building._repairing import repair
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult
 from faceloom.building._setup import Setup
@@ -54,6 +55,7 @@ class Build:
         setup, request, console = self._setup, self._setup.request, self._setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup))
         check_contents(request.dataset, cuts_stills=request.stills is not None)
+        repair(setup)
         setup.say(resume_cuts(request.dataset, request))
         steps.announce(Step.LIST)
         with showing_counts(steps.count), setup.listing() as manifest:

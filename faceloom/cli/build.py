@@ -21,6 +21,7 @@ from faceloom.cli.options import (
     Pairs,
     PlanOnly,
     RayAddress,
+    Repair,
     RetryFailed,
     Sample,
     SelectionSeed,
@@ -172,6 +173,7 @@ def build(
             "videos. It stays until you give another number; 0 takes it back.",
         ),
     ] = None,
+    repair: Repair = False,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -215,6 +217,7 @@ def build(
         trigger=trigger,
         captioner=captioner,
         retry_failed=retry_failed,
+        repair=repair,
         stills=stills,
     )
     job = Build(request, text_console())

@@ -38,7 +38,7 @@ def verify(
         typer.Option(
             metavar="NAME",
             help="Check nothing, but accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
-            "of training returns.",
+            "of training returns. For shards, the damaged blocks are emptied.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -58,21 +58,37 @@ def verify(
         for problem in problems:
             text_console().print(str(problem), highlight=False, soft_wrap=True)
     if problems:
-        raise CheckFailed(f"{dataset}: {counted(len(problems), 'problem')}")
+        advice = _advise_repair(dataset, [problem.file for problem in problems])
+        raise CheckFailed(f"{dataset}: {counted(len(problems), 'problem')}{advice}")
     if not as_json:
         blocks = len(analysed_parts(dataset))
         also = f", including the stored analysis of {counted(blocks, 'block')}" if blocks else ""
         text_console().print(f"{dataset}: every file is intact{also}", soft_wrap=True)
 
 
+def _advise_repair(dataset: Path, files: list[str]) -> str:
+    from faceloom.shards._repairing.damage import is_of_block, is_repairable
+    from faceloom.shards.dataset import DatasetRecord
+
+    if any(map(is_of_block, files)) and is_repairable(DatasetRecord.load(dataset)):
+        return "; to make the damaged blocks again, run the same `build` or `curate` command with --repair"
+    return ""
+
+
 def _forget(dataset: Path, names: list[str]) -> None:
     from faceloom.shards._contents.presence import forget_lost
     from faceloom.shards._format.leases import writing
-    from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 
     DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
     with writing(dataset, "verify"):
         for name in names:
+            if name.rstrip("/") == SHARD_FOLDER:
+                from faceloom.curation._repair.run import forget_blocks
+
+                emptied = counted(len(forget_blocks(dataset)), "damaged block")
+                typer.echo(f"emptied {emptied}; `build` or `curate` adds the footage that is still there", err=True)
+                continue
             lost = forget_lost(dataset, name.rstrip("/"))
             typer.echo(f"{name} is accepted as it is, with {counted(len(lost), 'lost file')}", err=True)
 

@@ -173,3 +173,6 @@ SelectionSeed = Annotated[
     int | None, typer.Option("--seed", metavar="SEED", help="Seed for --take and the caps. Default: 0.")
 ]
 RetryFailed = Annotated[bool, typer.Option("--retry-failed", help="Decide the clips that have failed again.")]
+Repair = Annotated[
+    bool, typer.Option("--repair", help="Read all blocks, and make the damaged ones again from the footage.")
+]

@@ -16,6 +16,7 @@ from faceloom.cli.options import (
     Overrides,
     PlanOnly,
     RayAddress,
+    Repair,
     RetryFailed,
     Sample,
 )
@@ -61,9 +62,11 @@ def curate(
     log_file: LogFile = None,
     measures: Measures = None,
     retry_failed: RetryFailed = False,
+    repair: Repair = False,
 ) -> None:
     """Decide every clip of a manifest, and write the kept ones as WebDataset shards with checksums."""
     from faceloom.curation._batches import read_current
+    from faceloom.curation._repair.run import repair_blocks
     from faceloom.curation._revisions import find_failed, plan_revision
     from faceloom.curation.config import CurationConfig, with_measures
     from faceloom.curation.display import outcome_table, plan_rows, plan_table
@@ -75,6 +78,7 @@ def curate(
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
+    from faceloom.shards._repairing.damage import find_damaged
     from faceloom.weights.node_models import bring_to_node
 
     if not plan:
@@ -85,6 +89,10 @@ def curate(
     with attempts(settings.storage):
         if not plan or sample:
             fetch_large_models(settings)
+        if not plan and (damaged := find_damaged(out, thorough=repair)):
+            with progress_display(console, "repairing") as report:
+                lines = repair_blocks(out, damaged, settings, [open_manifest(manifest)], address, report)
+            console.print("\n".join(lines), highlight=False, soft_wrap=True)
         failed = find_failed(out, open_manifest(manifest), limit) if retry_failed else []
         prepared = _prepare(settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed))
         for note in plan_notes(prepared, settings):

@@ -241,7 +241,7 @@ class _Removal:
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
             **self._forget(record),
         }
-        new = record.model_copy(update=update)
+        new = record.model_copy(update=update)._succeeding(record, "takedown")
         for layer in layers:
             now = new.checksum if layer.base == record.checksum else layer.base
             layer.model_copy(update=changed[layer.layer].of(layer) | {"base": now}).save(self._next)

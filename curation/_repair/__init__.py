@@ -1,0 +1,1 @@
+"""Makes the damaged blocks of a dataset again, from the footage."""

@@ -1,0 +1,129 @@
+"""Finds the clips that damaged blocks had, and judges whether a block that was made again has lost samples."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, fields, replace
+from itertools import compress, islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation._lengths import Reading, stored_lengths
+from faceloom.curation._pieces import cut
+from faceloom.curation._revisions import revise
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import manifest_rows
+from faceloom.curation.manifest._stamps import MISSING, read_stamps
+from faceloom.curation.manifest._unboxed import stays_out
+from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.shards._format.id_index import IdIndex
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.replaced import list_replaced
+from faceloom.shards._format.sources import Moves, hash_sources
+from faceloom.shards._repairing.damage import Remains, list_other_ids, read_remains
+from faceloom.shards.dataset import DatasetRecord
+
+_UNKNOWN = "a video that is not listed"
+
+
+@dataclass
+class Block:
+    """A damaged block that had so many ``rows`` of the manifest, and the ``clips`` of them that can be decided again."""
+
+    remains: Remains
+    rows: int
+    samples: int
+    """The least number of its samples that were not replaced."""
+    replaced: frozenset[str]
+    clips: list[Clip]
+
+    def name_missing(self) -> set[str]:
+        """The sources that are known to be lacking before any work is done."""
+        sampled = [clip for clip in self.clips if clip.clip_id in (self.remains.samples or ())]
+        return {clip.source_key for clip in _select_missing(sampled)}
+
+    def name_lacking(self, made: pa.Table, seen: pa.Table) -> set[str]:
+        """The sources for whose sake the rows ``made`` lack samples. ``seen`` is the dataset's ``sources.parquet``."""
+        sizes = seen["size"].take(pc.index_in(pa.array(hash_sources(made)), seen["source"])).to_pylist()
+        rows, had = made.to_pylist(), self.remains.samples
+        sampled = [(row, size) for row, size in zip(rows, sizes, strict=True) if had is None or row["clip_id"] in had]
+        lacking = {row["source_key"] for row, size in sampled if self._is_other_file(row, size)}
+        if sum(row["outcome"] == "kept" for row in rows) < self.samples:
+            lacking |= {row["source_key"] for row in rows if row["outcome"] == "failed"}
+            if len(self.clips) < self.rows:
+                absent = self.remains.sources.keys() - self.replaced - {row["clip_id"] for row in rows}
+                lacking |= {self.remains.sources[clip] for clip in absent} or lacking or {_UNKNOWN}
+        return lacking
+
+    def _is_other_file(self, row: dict[str, Any], size: int | None) -> bool:
+        if not (now := (row["file_checksum"] or "").partition("+")[0]):
+            return False
+        if then := self.remains.checksums.get(row["of_clip"] or row["clip_id"]):
+            return bool(then.partition("+")[0] != now)
+        return size is not None and size > 0 and not now.startswith(f"{size}:")
+
+
+def find_blocks(
+    root: Path, parts: Sequence[int], config: CurationConfig, manifests: Iterable[Manifest]
+) -> dict[int, Block]:
+    """The damaged ``parts``. ``manifests`` are read as far as clips or their files are still sought.
+
+    Replaced clips stay out. So do the sources of a takedown, which would show the person again.
+    """
+    record, moves, taken_down = DatasetRecord.load(root), Moves(root), kept_out(root)
+    elsewhere, old = IdIndex(list_other_ids(root, parts)), list_replaced(record.in_work(root).revisions)
+    replaced, blocks = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()), {}
+    for part in parts:
+        remains = read_remains(root, record, part)
+        rows = [] if remains.rows is None else moves.follow(manifest_rows(remains.rows)).to_pylist()
+        clips = [Clip(**{each.name: row[each.name] for each in fields(Clip) if each.name in row}) for row in rows]
+        samples = record.shards[part].samples - len(replaced if remains.samples is None else replaced & remains.samples)
+        blocks[part] = Block(remains, record.manifest.block_rows(part), samples, replaced, clips)
+    sought = iter(manifests)
+    while any(len(each.clips) < each.rows or _select_missing(each.clips) for each in blocks.values()):
+        if (manifest := next(sought, None)) is None:
+            break
+        listed = _list_undecided(root, record, config, manifest, elsewhere)
+        _assign(blocks.values(), {clip.clip_id: clip for clip in listed if not stays_out(clip, taken_down)})
+    for block in blocks.values():
+        block.clips = [
+            clip for clip in block.clips if clip.clip_id not in replaced and not taken_down.may_show(vars(clip))
+        ]
+    return blocks
+
+
+def _list_undecided(
+    root: Path, record: DatasetRecord, config: CurationConfig, manifest: Manifest, decided: IdIndex
+) -> Iterator[Clip]:
+    if config.video.piece_s:
+        pieces = cut(manifest, None, config, stored_lengths(root), kept_out(root), Reading(), None, record.revisions)
+        manifest = pieces.manifest
+    else:
+        manifest = revise(manifest, record.revisions)
+    flags = [np.asarray(decided.find(rows["clip_id"]).is_null()) for _, rows in manifest._rows(None, ["clip_id"])]
+    return manifest._chosen(np.concatenate(flags))
+
+
+def _assign(blocks: Iterable[Block], listed: dict[str, Clip]) -> None:
+    """Give each block the ``listed`` clips that its remains name, and today's paths for the files that have moved."""
+    order, wanting = {clip: at for at, clip in enumerate(listed)}, []
+    for block in blocks:
+        own = {clip.clip_id: clip for clip in block.clips}
+        named = {clip: listed.pop(clip) for clip in (*own, *block.remains.ids) if clip in listed}
+        for clip in _select_missing(block.clips):
+            if now := named.get(clip.clip_id):
+                own[clip.clip_id] = replace(clip, path=now.path, audio_path=now.audio_path)
+        block.clips = list((own if block.remains.rows is not None else named | own).values())
+        wanting += [block] if block.remains.rows is None else []
+    # Blocks were filled in the order of the manifest. A clip that is known by name keeps its room, even if it is not found.
+    unclaimed = iter(listed.values())
+    for block in wanting:
+        known = {clip.clip_id for clip in block.clips}.union(block.remains.sources, block.remains.checksums)
+        block.clips += islice(unclaimed, max(0, block.rows - len(known)))
+        block.clips.sort(key=lambda clip: order.get(clip.clip_id, -1))
+
+
+def _select_missing(clips: Sequence[Clip]) -> list[Clip]:
+    return list(compress(clips, read_stamps(clip.path for clip in clips)["size"] == MISSING))

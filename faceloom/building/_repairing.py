@@ -1,0 +1,40 @@
+"""The first step of a build whose dataset is damaged."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from faceloom.building._footage import list_footage
+from faceloom.building._hardware import Hardware
+from faceloom.building._setup import Setup
+from faceloom.curation._repair.run import repair_blocks
+from faceloom.curation.manifest.clips import Manifest, open_manifest
+from faceloom.errors import UserError
+from faceloom.runtime.progress import progress_display
+from faceloom.shards._repairing.damage import find_damaged
+from faceloom.storage.transfers import attempts, current
+
+
+def repair(setup: Setup) -> None:
+    """Make the damaged blocks again. This comes before the listing, which is compared with a whole ledger."""
+    request = setup.request
+    with attempts(setup.config.storage):
+        if parts := find_damaged(request.dataset, thorough=request.repair):
+            config = request.recipe.settings(Hardware.of_cluster(request.address), request.begun_with())
+            with progress_display(setup.console, "repairing") as report:
+                lines = repair_blocks(request.dataset, parts, config, _list_manifests(setup), request.address, report)
+            setup.say(lines)
+
+
+def _list_manifests(setup: Setup) -> Iterator[Manifest]:
+    """The last build's comes first, because it has renamed files under the names that the dataset knows."""
+    request = setup.request
+    with suppress(UserError):
+        yield open_manifest(request.manifest)
+    with suppress(UserError):
+        file = current().scratch.file(".parquet")
+        list(
+            list_footage(
+                request.footage, file, request.columns, setup.config.listing, photos=request.stills is not None
+            )
+        )
+        yield open_manifest(file)

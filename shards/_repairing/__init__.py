@@ -1,0 +1,1 @@
+"""Finds the damaged blocks of a dataset, and puts others in their place."""

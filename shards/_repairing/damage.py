@@ -1,0 +1,120 @@
+"""Which blocks of a complete dataset are damaged, and what is still known of them."""
+
+import hashlib
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.inventory import open_if_there
+from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.people import read_people
+from faceloom.shards._format.places import committed_parts, fragments
+from faceloom.shards._format.spreading import count_bytes, map_large
+from faceloom.shards._format.storage import file_sizes, map_parts, read_bytes
+from faceloom.shards._format.stored_checksums import read_block_checksums
+from faceloom.shards._format.tar_check import check_tar
+from faceloom.shards.dataset import (
+    _TELEMETRY_FOLDER,
+    RECORD_NAME,
+    SHARD_FOLDER,
+    DatasetRecord,
+    index_path,
+    ledger_path,
+    part_name,
+)
+from faceloom.shards.index import DamageError, read_index
+
+
+def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
+    """The blocks whose tar, index or ledger fragment is not as the record lists it. None, unless footage could repair them.
+
+    This lists two folders, and reads the fragments that the catalogue lacks. Only a ``thorough`` search reads every byte.
+    """
+    if not (root / RECORD_NAME).exists() or not is_repairable(record := DatasetRecord.load(root)):
+        return []
+    sizes, committed = file_sizes(root / SHARD_FOLDER), set(committed_parts(root))
+    whole = {
+        file.part
+        for file in record.shards
+        if file.part in committed
+        and sizes.get(name := file.file.rpartition("/")[2]) == file.bytes
+        and sizes.get(name.removesuffix("tar") + "parquet")
+    }
+    parts = sorted(whole if thorough else whole - Catalogue(root, record).stored_parts(LEDGER))
+    if thorough:
+        check = partial(_is_intact, root.absolute(), record)
+        intact = list(map_large([root], check, parts, len(parts), count_bytes(record, parts)))
+    else:
+        intact = map_parts(root, partial(has_intact_fragment, root, record), parts)
+    whole -= {part for part, is_intact in zip(parts, intact, strict=True) if not is_intact}
+    return [file.part for file in record.shards if file.part not in whole]
+
+
+def is_repairable(record: DatasetRecord) -> bool:
+    """Whether the dataset is complete, and was made from footage and not from another dataset."""
+    return record.complete and bool(record.ledger) and not record.repacked and "redecided_from" not in record.config
+
+
+def is_of_block(file: str) -> bool:
+    """Whether this path in a dataset is a block's tar, index or ledger fragment."""
+    return bool(re.fullmatch(r"ledger/part-\d+\.parquet|shards/part-\d+\.base\.(tar|parquet)", file))
+
+
+def has_intact_fragment(root: Path, record: DatasetRecord, part: int) -> bool:
+    """Whether the block's ledger fragment has the checksum that ``record`` lists."""
+    with suppress(FileNotFoundError):
+        return hashlib.sha256(read_bytes(ledger_path(root, part))).hexdigest() == record.ledger[part]
+    return False
+
+
+def _is_intact(root: Path, record: DatasetRecord, part: int) -> bool:
+    return has_intact_fragment(root, record, part) and not check_tar(root, record.shards[part], RECORD_NAME)[1]
+
+
+@dataclass(frozen=True)
+class Remains:
+    """What the other files say of a damaged block. The mappings are by clip id, and may lack any clip."""
+
+    rows: pa.Table | None
+    """Its ledger fragment, if that is intact or in the catalogue."""
+    samples: set[str] | None
+    ids: set[str]
+    sources: dict[str, str]
+    checksums: dict[str, str]
+
+
+def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
+    """Read all that can still be read of the block ``part``."""
+    rows, samples, ids, known = None, None, set[str](), []
+    checksums = {row["clip_id"]: row["source"] for row in read_block_checksums(root, part).to_pylist()}
+    with suppress(UserError):
+        (rows,) = Catalogue(root, record).read_blocks(LEDGER, [part])
+    if rows is not None:
+        known = rows.to_pylist()
+        samples = {row["clip_id"] for row in known if row["outcome"] == "kept"}
+        checksums |= {row["clip_id"]: row["file_checksum"] for row in known if row.get("file_checksum")}
+    else:
+        with suppress(DamageError):
+            samples = set(read_index(index_path(root, part)).keys)
+        with suppress(pa.ArrowException, OSError):
+            if costs := open_if_there(root, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
+                ids.update(pq.read_table(costs, columns=["clip_id"])["clip_id"].to_pylist())
+        with suppress(UserError):
+            lanes = read_people(root, ["clip_id", "part", "source_key"])
+            known = lanes.filter(lanes["part"].to_numpy() == part).to_pylist()
+    sources = {row["clip_id"]: row["source_key"] for row in known}
+    return Remains(rows, samples, ids.union(samples or (), sources, checksums), sources, checksums)
+
+
+def list_other_ids(root: Path, damaged: Sequence[int]) -> pa.ChunkedArray:
+    """The ids of the rows in all other blocks."""
+    found = fragments(root, ["clip_id"], sorted(set(committed_parts(root)).difference(damaged)))
+    return pa.chunked_array([rows["clip_id"].combine_chunks() for _, rows in found], pa.string())

@@ -1,0 +1,111 @@
+"""Puts blocks that were prepared in ``next/`` in the place of damaged ones, all at once."""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards._format.analysis import remove_analysis
+from faceloom.shards._format.captions import StoredCaptions, captions_file
+from faceloom.shards._format.catalogue import remove_volumes
+from faceloom.shards._format.inventory import read_inventory, write_inventory
+from faceloom.shards._format.ledger_reading import read_files
+from faceloom.shards._format.measures import read_measures, read_values, remove_rows
+from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
+from faceloom.shards._format.storage import files_below, read_bytes, remove_files, write_table
+from faceloom.shards._format.worse_copies import read_copies, without, write_copies
+from faceloom.shards._repairing.damage import has_intact_fragment
+from faceloom.shards.dataset import (
+    NEXT_RECORD_NAME,
+    RECORD_NAME,
+    SHARD_FOLDER,
+    DatasetRecord,
+    ManifestSummary,
+    index_path,
+    ledger_path,
+    part_name,
+    tar_path,
+)
+from faceloom.shards.index import read_layer_file
+from faceloom.shards.layers import layer_ledger_path, layer_names
+
+
+def read_prepared(root: Path, part: int) -> pa.Table:
+    """The outcomes of a prepared block."""
+    columns = ["clip_id", "of_clip", "dataset", "source_key", "outcome", "file_checksum"]
+    return next(read_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
+
+
+def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> DatasetRecord:
+    """Replace these ``parts``, and return the new record. The caller holds the lease.
+
+    If they have their old bytes, the record stays as it is, and so does all that depends on it. Otherwise the dataset goes
+    on under a new checksum, and its layers lose the parts with other samples.
+    """
+    prepared, shards, ledger, changed = root / NEXT_FOLDER, list(record.shards), list(record.ledger), {}
+    for part in parts:
+        shards[part] = read_layer_file(prepared, part)
+        sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, part))).hexdigest()
+        if (shards[part], sha256) == (record.shards[part], ledger[part]):
+            continue
+        if shards[part] == record.shards[part] and has_intact_fragment(root, record, part):
+            # The old rows still know why a video was rejected that is gone now.
+            own = (path for path in files_below(prepared) if path.stem == part_name(part))
+            remove_files([path for path in own if path.parent.name != SHARD_FOLDER])
+        else:
+            ledger[part], changed[part] = sha256, read_prepared(root, part)
+    new = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(ledger)})
+    if changed:
+        new = _continue(root, record, new, changed)
+        _prepare_tables(root, changed)
+        remove_volumes(root, changed)
+    for part in changed:
+        remove_analysis(root, part)
+        for layer in layer_names(root) if shards[part].sha256 != record.shards[part].sha256 else ():
+            remove_files([layer_ledger_path(root, layer, part)])
+            remove_files([tar_path(root, part, layer), index_path(root, part, layer)])
+    new.save(prepared)
+    record.model_copy(update={"has_next": True}).save(root)
+    put_in_place(root, RECORD_NAME)
+    discard_prepared(root)
+    return new
+
+
+def _continue(root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table]) -> DatasetRecord:
+    """``new`` as the successor of ``old``. Also prepares the record of a run that is adding clips."""
+    blocks = old.manifest.blocks
+    before = tuple(map(old.manifest.block_rows, range(blocks)))
+    counts = tuple(changed[part]["of_clip"].null_count if part in changed else before[part] for part in range(blocks))
+    same = min((part for part in changed if new.shards[part].sha256 != old.shards[part].sha256), default=blocks)
+    grown = {checksum: count for checksum, count in {**old.grown_from, old.checksum: blocks}.items() if count <= same}
+    summary = ManifestSummary.of(old.manifest.sha256, 0, old.manifest.block_clips, counts)
+    update = {"manifest": summary, "continues": (*old.continues, old.checksum), "grown_from": grown}
+    new = new.model_copy(update=update)._succeeding(old, "repair")
+    if (adding := old.in_work(root)) is old:
+        remove_files([root / NEXT_RECORD_NAME])  # a finished run may have left it, and it would count again
+        return new
+    # Without its manifest's hash, that run plans its remaining blocks anew.
+    earlier, clips = counts + adding.manifest.earlier[blocks:], adding.manifest.clips + sum(counts) - sum(before)
+    summary = adding.manifest.model_copy(update={"sha256": "", "earlier": earlier, "clips": clips})
+    grown = grown | {new.checksum: blocks}
+    update = {"manifest": summary, "continues": (*new.continues, new.checksum), "grown_from": grown}
+    adding.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
+    return new
+
+
+def _prepare_tables(root: Path, changed: Mapping[int, pa.Table]) -> None:
+    """Captions, added columns and copies lose the samples that these blocks no longer have."""
+    prepared, copies, measures, gone = root / NEXT_FOLDER, read_copies(root), read_measures(root), set[str]()
+    for (part, rows), captions in zip(changed.items(), StoredCaptions(root).read(list(changed)), strict=True):
+        samples = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
+        if captions is not None:
+            write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], samples)))
+        for table in (copies.filter(pc.field("part") == part), *(read_values(root, each, [part]) for each in measures)):
+            gone |= set(table["clip_id"].to_pylist()) - set(samples.to_pylist())
+    if gone:
+        remove_rows(root, prepared, pa.array(gone))
+    if len(copies):
+        write_inventory(prepared, read_inventory(root))
+        write_copies(prepared, without(copies, pa.array(gone, pa.string())))
