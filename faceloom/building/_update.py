@@ -7,7 +7,8 @@ from rich.console import Console
 
 from faceloom.building._copies import find_copies
 from faceloom.building._decisions.cutting import make_cuts, resume_cuts
-from faceloom.building._request import Request
+from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._request import Request, read_settings
 from faceloom.building._stills.run import Wishes, update_stills
 from faceloom.building._takedown import Beside
 from faceloom.building._transcripts import LateTranscripts
@@ -64,8 +65,14 @@ def _follow_cuts(dataset: Path, address: str | None) -> list[str]:
     lines = [*resume_cuts(dataset, request), *make_cuts(dataset, request)]
     record = DatasetRecord.load(dataset)
     if record.revisions and record.revisions[-1].recut:  # also if an earlier run was killed here
+        config = request.recipe.settings(begun=read_settings(dataset))
         if (transcripts := LateTranscripts.split_off(request)[1]) is not None:
-            transcripts.add(request.recipe.settings(begun=request.begun_with()), Console(quiet=True), address)
+            transcripts.add(config, Console(quiet=True), address)
+        if config.beside.captions and (listed := Beside.of(dataset).manifest):
+            beside = Neighbours(
+                listed, listed, config.beside, is_manifest=True, dataset=dataset, listing=config.listing
+            )
+            beside.add_captions(dataset)
         find_copies(dataset)
     if record.revisions != before and (prompts := read_prompts(dataset)) and prompts.captioner:
         lines.append(

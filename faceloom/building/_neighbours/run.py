@@ -116,6 +116,12 @@ class Neighbours:
                 "check that it is true of each"
             )
 
+    def add_captions(self, dataset: Path) -> None:
+        """Give the captions that are found, and remove none: a build may have searched more folders."""
+        give_captions(
+            dataset, {source: path for source, path in self._captions.items() if path}, self._unused, self._texts
+        )
+
     def lines(self) -> Iterator[str]:
         """What was used, and what was not."""
         yield from self._notes

@@ -1,0 +1,13 @@
+"""Updates that the random histories do not draw."""
+
+from faceloom.shards._format.decisions import Decision, Place, append_decisions
+
+
+def test_a_rescued_clip_gets_the_caption_of_its_file(studio):
+    studio.put(0, 0)
+    (studio.footage / "0.txt").write_text("A man in a car.")
+    assert not studio.build({"motion.max_roll_deg": 5}).samples
+    place = Place(dataset="talks", source="0.mp4", t0_s=0.1, t1_s=0.1 + 65 / 16)
+    append_decisions(studio.dataset, [Decision(action="cut", of="stretch", places=[place])])
+    assert studio.run("review", "--update-export")[0] == 0
+    assert studio.exported() == studio.trained() == [(0, "A man in a car.")]
