@@ -98,7 +98,9 @@ def additions(
                 f"{out} has or will have {before.clips} clips, but --limit leaves {listed}; use the same limit as before, "
                 "or none"
             )
-        if is_whole and listed == before.clips:
+        # Released versions wrote a lost block empty, and counted its clips for later blocks, which do not have them.
+        may_lack = resumed.clips and 0 in before.earlier and len(committed(out, before.blocks)) == before.blocks
+        if is_whole and listed == before.clips and not may_lack:
             return resumed
     done = committed(out, before.blocks)
     return find(max(done, default=-1) + 1) if done or taken_down or before.earlier else None

@@ -225,10 +225,13 @@ def test_a_lost_block_of_a_grown_dataset_is_never_written_empty(tmp_path: Path, 
 
 
 def test_the_clips_of_a_block_that_a_release_has_emptied_are_decided_again(tmp_path: Path) -> None:
-    whole(plan(tmp_path, clips("ab")))
-    whole(grown := plan(tmp_path, clips("abc")))
+    whole(plan(tmp_path, clips("a")))
+    whole(grown := plan(tmp_path, clips("ab")))
     write(grown, 0, [])
-    assert to_do(plan(tmp_path, clips("abc"))) == {2: "ab"}
+    emptied = grown.record.manifest.model_copy(update={"earlier": (0,)})
+    grown.record.model_copy(update={"manifest": emptied, "complete": True}).save(grown.out)
+    whole(again := plan(tmp_path, clips("ab")))
+    assert (to_do(again), verify(again.out)) == ({2: "a"}, [])
 
 
 @pytest.mark.parametrize("listed", ["ab", "abc"])
