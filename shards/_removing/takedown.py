@@ -453,6 +453,7 @@ class _Choice:
                     rows |= _equal(_qualified(self._ledger, columns[0]), name)
                 if kind == "source":
                     rows = rows if rows.any() else self._inside(name)
+                    rows = rows if rows.any() else self._renamed(name)
                     rows |= self._same_bytes(rows)
                 self._add(rows, kind)
                 if kind == "person":
@@ -571,6 +572,14 @@ class _Choice:
             names = [name for name in column.unique().drop_null().to_pylist() if key(name) in keys]
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._same_bytes(losing)))
+
+    def _renamed(self, name: str) -> npt.NDArray[np.bool_]:
+        """The rows of the file that has this ``name`` today, but another one in its key."""
+        has_name = pc.ends_with(self._ledger["path_now"], f"/{name}")
+        rows = pc.and_not(has_name, pc.ends_with(self._ledger["source_key"], f"/{name}")).fill_null(False)
+        if pc.any(rows).as_py() and len(meant := self._ledger["path_now"].filter(has_name).unique()) > 1:
+            raise UserError(f"--source {name} may mean {meant[0]} or {meant[1]}; give its whole path")
+        return np.array(rows, bool)
 
     def _inside(self, name: str) -> npt.NDArray[np.bool_]:
         """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""

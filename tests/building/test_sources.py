@@ -491,3 +491,14 @@ def test_a_second_cut_names_the_videos_that_only_the_first_has(studio, tmp_path)
     (studio.footage / "b.mp4").unlink()
     studio.build(out=tmp_path / "cut", reuse=studio.out)
     assert f"note: b.mp4: not in this footage, so only {studio.out} has its clips" in studio.output.getvalue()
+
+
+def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run):
+    studio.build()
+    for name in "ab":
+        (studio.footage / name).mkdir()
+        (studio.footage / f"{name}.mp4").rename(studio.footage / name / "new.mp4")
+    studio.build()
+    assert "may mean" in run("takedown", studio.out, "--source", "new.mp4", "--reason", "asked")[2]
+    take_down(studio, run, "a/new.mp4")
+    assert (studio.build(), studio.rows()) == ([], ["b.mp4", "c.mp4"])

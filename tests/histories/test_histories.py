@@ -21,7 +21,7 @@ from faceloom.errors import UserError
 from tests.histories.studio import TAKES, Studio, recognise, work_here
 
 PICKS, TEXTS = st.integers(0, 5), st.sampled_from(["He smiles.", "He frowns."])
-STOPS = st.none() | st.sampled_from(range(1, 24))
+STOPS = st.sampled_from([None, *range(1, 12), *range(1, 60)])
 """The write after which a command is stopped, before it is run again."""
 
 
@@ -120,7 +120,9 @@ class History(RuleBasedStateMachine):
     def take_down(self, at, stop):
         self.videos.remove(video := pick(self.videos, at))
         self.erased |= {video.take, int(video.key)}
-        self.carry_out(lambda: self.succeed("takedown", "--source", f"{video.key}.mp4", "--reason", "asked"), stop)
+        self.carry_out(
+            lambda: self.succeed("takedown", "--source", f"{video.name or video.key}.mp4", "--reason", "asked"), stop
+        )
 
     @rule(
         at=PICKS,
