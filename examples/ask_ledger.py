@@ -9,7 +9,7 @@ from faceloom.curation.audit.what_if import what_if_of
 dataset = sys.argv[1]
 
 # Rows with an of_clip are further windows of a clip.
-query = "SELECT coalesce(rule, outcome), count(*) FROM ledger WHERE of_clip IS NULL GROUP BY 1 ORDER BY 2 DESC"
+query = "SELECT coalesce(rule, outcome), count(*) FROM outcomes WHERE of_clip IS NULL GROUP BY 1 ORDER BY 2 DESC"
 for rule, clips in ask(dataset, query).rows:
     print(f"{clips:6} {rule}")
 
@@ -18,6 +18,6 @@ result = what_if_of(dataset, overrides=["motion.max_yaw_deg=30"])
 print("kept with a yaw of at most 30 degrees:", result.funnel(result.now)["kept", ""])
 
 # Every rule checked for one clip, with its margin.
-((clip,),) = ask(dataset, "SELECT clip_id FROM ledger LIMIT 1").rows
+((clip,),) = ask(dataset, "SELECT clip_id FROM outcomes LIMIT 1").rows
 for asked in explain(dataset, clip).rules:
     print(f"{asked.rule:25} {asked.verdict:12} {asked.value} {'<=' if asked.at_most else '>='} {asked.threshold}")

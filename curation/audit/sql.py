@@ -30,6 +30,7 @@ from faceloom.shards._format import people
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.places import committed_parts
+from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._selecting.closed_sql import closed_database
 from faceloom.shards._selecting.sample_view import people_hint
@@ -60,6 +61,7 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
     """Answer one SELECT over the views ``ledger``, ``stretches``, ``samples``, ``telemetry``, ``copies`` and ``manifest``.
 
     :func:`faceloom.curation.audit.views.views` describes them. A dataset that knows its people also has ``people``.
+    ``outcomes`` is ``ledger`` without the rows that were replaced.
     Raises :class:`UserError` if the query is not one SELECT or fails, or if ``manifest`` does not belong to the dataset.
     """
     dataset = find_dataset(dataset)
@@ -79,6 +81,9 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
         if table.sources.replaced and "people" in query.lower():
             tables["people"] = ds.dataset(table.sources.replaced.without(tables["people"].to_table()))
     joined, selects = _join(table, tables, query)
+    if "outcomes" in query.lower():
+        joined["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
+        selects["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
     with _stretches(dataset, query) as stretches, closed_database(joined | stretches, selects) as connection:
         try:
             statements = connection.extract_statements(query)
@@ -87,7 +92,7 @@ def _execute(dataset: Path, query: str, manifest: Path | None = None) -> Iterato
             yield connection.sql(statements[0])
         except duckdb.CatalogException as error:
             hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + people_hint(table, query)
-            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches{hint}") from None
+            raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
             raise joined[_BESIDE].error or UserError(f"the query failed: {error}{people_hint(table, query)}") from None
 

@@ -274,8 +274,8 @@ def audit_sql(
     """Query the ledger, the shards' index and the telemetry with SQL.
 
     A query can read nothing else, and writes nothing.
-    Views: ledger, stretches (what became of each second), samples (one row per field of a sample), copies,
-    people (one row per lane), telemetry, manifest.
+    Views: ledger, outcomes (the ledger without replaced rows), stretches (what became of each second),
+    samples (one row per field of a sample), copies, people (one row per lane), telemetry, manifest.
     `DESCRIBE ledger` lists its columns.
     """
     from faceloom.curation.audit.sql import ask

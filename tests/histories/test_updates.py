@@ -11,3 +11,11 @@ def test_a_rescued_clip_gets_the_caption_of_its_file(studio):
     append_decisions(studio.dataset, [Decision(action="cut", of="stretch", places=[place])])
     assert studio.run("review", "--update-export")[0] == 0
     assert studio.exported() == studio.trained() == [(0, "A man in a car.")]
+
+
+def test_the_summary_counts_no_replaced_sample(studio, capsys):
+    (studio.footage / "1.txt").write_text("A man in a car.")
+    for take in (1, 3):
+        studio.put(1, take)
+        studio.build(quiet=take == 1)
+    assert "captions: from text files for 1 of 1 sample" in capsys.readouterr().err

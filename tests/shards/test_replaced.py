@@ -97,7 +97,11 @@ def test_readers_and_counts_agree_with_a_new_dataset(root, tmp_path):
     assert (len(ShardedDataset(root, ["meta.json"])), data.count("not_dropped"), data.count("stored")) == (4, 4, 6)
     got, wanted = status_of(root).as_json(), status_of(fresh).as_json()
     assert all(got[name] == wanted[name] for name in ("clips", "decided", "outcomes", "samples", "time"))
-    for query in ("count(*), count(DISTINCT person) FROM people", "count(*) FROM ledger WHERE left_out IS NULL"):
+    for query in (
+        "count(*), count(DISTINCT person) FROM people",
+        "count(*) FROM ledger WHERE left_out IS NULL",
+        "outcome, count(*), count(left_out) FROM outcomes GROUP BY 1 ORDER BY 1",
+    ):
         assert ask(root, f"SELECT {query}") == ask(fresh, f"SELECT {query}")
     assert (
         len({(each / "README.md").read_text().split("## Sources")[1].split("<!--")[0] for each in (root, fresh)}) == 1

@@ -26,6 +26,7 @@ from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import PHOTO
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, kept_out
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
@@ -36,7 +37,7 @@ _MOST_KIB = 64
 
 @dataclass
 class Captioned:
-    """Of all ``samples``, how many have a caption ``from_files``."""
+    """Of the ``samples`` that were not replaced, how many have a caption ``from_files``."""
 
     samples: int = 0
     from_files: int = 0
@@ -55,7 +56,8 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
     """
     done = Captioned()
     with writing(dataset, "build", "captions") as lease:
-        parts, taken_down = range(DatasetRecord.load_complete(dataset).manifest.blocks), kept_out(dataset)
+        record = DatasetRecord.load_complete(dataset)
+        parts, taken_down, replaced = range(record.manifest.blocks), kept_out(dataset), Replaced(dataset, record)
         catalogue_captions(dataset)
         questions = _ask(dataset, parts, files) if any(files.values()) else {}
         distinct = list(dict.fromkeys(questions.values()))
@@ -70,7 +72,7 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
                 if source in files and not isinstance(answers.get(question), OSError):
                     done.of_photos[source] = of_table(labels) or caption
             if not questions and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
-                done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
+                done.samples += pc.sum(pc.equal(replaced.without(ledger)["outcome"], "kept"), min_count=0).as_py()
                 continue
             kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
             before = by_clip(stored)
@@ -92,8 +94,8 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
                         done.of_long_videos[path] = None
                 elif source in files and not (other or by_build) and not isinstance(answers.get(question), OSError):
                     now.pop(clip, None)
-            done.samples += len(kept)
-            done.from_files += sum(caption.source == FROM_FILE for caption in now.values())
+            done.samples += len(current := replaced.without(kept)["clip_id"].to_pylist())
+            done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
             if now != before:
                 lease.check()
                 write_captions(dataset, part, now)
