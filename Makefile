@@ -1,7 +1,7 @@
 # Every target first builds what it needs: a virtual environment in .venv, with the versions in constraints.txt.
 #   make demo          build a dataset of a few real clips and train on it, in five minutes; this downloads SigLIP
 #   make test          run the tests in three processes; each takes whole files, so that fixtures of a module are made once
-#   make test-quick    run the light tests of every package, in three minutes; tests/quick.py has the rule
+#   make test-quick    run the light tests of every package; tests/quick.py has the rule
 #   make test-slow     run the tests that `make test` leaves out because they take long and quicker ones cover most of them;
 #                      this installs Slurm and eSpeak NG, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
