@@ -58,7 +58,7 @@ class ExportRecord(SealedRecord):
 
     def _is_of(self, base: DatasetRecord) -> bool:
         """Whether this export was made of the dataset ``base``, as it is or as it was."""
-        return self.dataset in (base.checksum, *base.continues) or self.shards in _hash_shards(base)
+        return self.dataset in (base.checksum, *base.continues) or (self.shards or "") in _hash_shards(base)
 
     def _following(self, base: DatasetRecord) -> "ExportRecord":
         """The record for the present state of its dataset."""

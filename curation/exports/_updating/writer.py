@@ -63,7 +63,10 @@ def apply_changes(
 class _Writer:
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes) -> None:
         self._dataset, self._out, self._target, self._changes = dataset, out, record.target, changes
-        is_whole = len(changes.done) == changes.base.manifest.blocks
+        # After a review, the record may still name the dataset as it was before it grew.
+        is_whole = not changes.lacking and (
+            changes.scope == "review" or len(changes.parts) == changes.base.manifest.blocks
+        )
         self._record = record.model_copy(update={"complete": record.complete and is_whole})
         self._before = self._stored = read_record(out)
         self._followed, self._has_changed = Followed(), False
