@@ -1,6 +1,6 @@
 """Finds the clips that damaged blocks had, and judges whether a block that was made again has lost samples."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import compress, islice
 from pathlib import Path
@@ -41,7 +41,7 @@ class Block:
 
     def name_missing(self) -> set[str]:
         """The sources that are known to be lacking before any work is done."""
-        sampled = [clip for clip in self.clips if clip.clip_id in (self.remains.samples or ())]
+        sampled = [clip for clip in self.clips if clip.clip_id in self.remains.sampled]
         return {clip.source_key for clip in _select_missing(sampled)}
 
     def name_lacking(self, made: pa.Table, seen: pa.Table) -> set[str]:
@@ -50,11 +50,14 @@ class Block:
         rows, had = made.to_pylist(), self.remains.samples
         sampled = [(row, size) for row, size in zip(rows, sizes, strict=True) if had is None or row["clip_id"] in had]
         lacking = {row["source_key"] for row, size in sampled if self._is_other_file(row, size)}
-        if sum(row["outcome"] == "kept" for row in rows) < self.samples:
+        kept = {row["clip_id"] for row in rows if row["outcome"] == "kept"}
+        # Other libraries may also choose other windows. That is no loss, as long as all the footage was there.
+        if len(kept) < self.samples or self.remains.sampled - self.replaced - kept:
             lacking |= {row["source_key"] for row in rows if row["outcome"] == "failed"}
-            if len(self.clips) < self.rows:
-                absent = self.remains.sources.keys() - self.replaced - {row["clip_id"] for row in rows}
-                lacking |= {self.remains.sources[clip] for clip in absent} or lacking or {_UNKNOWN}
+            absent = self.remains.sources.keys() - self.replaced - {row["clip_id"] for row in rows}
+            lacking |= {self.remains.sources[clip] for clip in absent}
+            if len(self.clips) + len(self.replaced & self.remains.sources.keys()) < self.rows:
+                return lacking or {_UNKNOWN}
         return lacking
 
     def _is_other_file(self, row: dict[str, Any], size: int | None) -> bool:
@@ -85,8 +88,15 @@ def find_blocks(
     while any(len(each.clips) < each.rows or _select_missing(each.clips) for each in blocks.values()):
         if (manifest := next(sought, None)) is None:
             break
-        listed = _list_undecided(root, record, config, manifest, elsewhere)
-        _assign(blocks.values(), {clip.clip_id: clip for clip in listed if not stays_out(clip, taken_down)})
+        if config.video.piece_s:
+            manifest = cut(
+                manifest, None, config, stored_lengths(root), taken_down, Reading(), None, record.revisions
+            ).manifest
+        else:
+            manifest = revise(manifest, record.revisions)
+        is_lost = [np.asarray(elsewhere.find(ids[0]).is_null()) for _, ids in manifest._rows(None, ["clip_id"])]
+        listed = (clip for clip in manifest._chosen(np.concatenate(is_lost)) if not stays_out(clip, taken_down))
+        _assign(blocks.values(), {clip.clip_id: clip for clip in listed}, manifest.sha256 == record.manifest.sha256)
     for block in blocks.values():
         block.clips = [
             clip for clip in block.clips if clip.clip_id not in replaced and not taken_down.may_show(vars(clip))
@@ -94,20 +104,11 @@ def find_blocks(
     return blocks
 
 
-def _list_undecided(
-    root: Path, record: DatasetRecord, config: CurationConfig, manifest: Manifest, decided: IdIndex
-) -> Iterator[Clip]:
-    if config.video.piece_s:
-        pieces = cut(manifest, None, config, stored_lengths(root), kept_out(root), Reading(), None, record.revisions)
-        manifest = pieces.manifest
-    else:
-        manifest = revise(manifest, record.revisions)
-    flags = [np.asarray(decided.find(rows["clip_id"]).is_null()) for _, rows in manifest._rows(None, ["clip_id"])]
-    return manifest._chosen(np.concatenate(flags))
+def _assign(blocks: Iterable[Block], listed: dict[str, Clip], is_recorded: bool) -> None:
+    """Give each block the ``listed`` clips that its remains name, and today's paths for the files that have moved.
 
-
-def _assign(blocks: Iterable[Block], listed: dict[str, Clip]) -> None:
-    """Give each block the ``listed`` clips that its remains name, and today's paths for the files that have moved."""
+    The manifest that ``is_recorded`` has no new clips, so its other clips fill the blocks up, in order.
+    """
     order, wanting = {clip: at for at, clip in enumerate(listed)}, []
     for block in blocks:
         own = {clip.clip_id: clip for clip in block.clips}
@@ -117,8 +118,8 @@ def _assign(blocks: Iterable[Block], listed: dict[str, Clip]) -> None:
                 own[clip.clip_id] = replace(clip, path=now.path, audio_path=now.audio_path)
         block.clips = list((own if block.remains.rows is not None else named | own).values())
         wanting += [block] if block.remains.rows is None else []
-    # Blocks were filled in the order of the manifest. A clip that is known by name keeps its room, even if it is not found.
-    unclaimed = iter(listed.values())
+    # A clip that is known by name keeps its room, even if it is not found.
+    unclaimed = iter(listed.values() if is_recorded else ())
     for block in wanting:
         known = {clip.clip_id for clip in block.clips}.union(block.remains.sources, block.remains.checksums)
         block.clips += islice(unclaimed, max(0, block.rows - len(known)))

@@ -149,7 +149,11 @@ def file_names(folder: Path) -> set[str]:
 def file_sizes(folder: Path) -> dict[str, int]:
     """The size in bytes of each file directly in a folder, by name, from one listing; empty if the folder does not exist."""
     if not is_remote(folder):
-        return {path.name: path.stat().st_size for path in folder.iterdir()} if folder.is_dir() else {}
+        sizes = {}
+        for path in folder.iterdir() if folder.is_dir() else ():
+            with suppress(FileNotFoundError):  # another command has just renamed its temporary file
+                sizes[path.name] = path.stat().st_size
+        return sizes
     return {name: entry["size"] for name, entry in list_entries(folder).items() if entry["type"] == "file"}
 
 

@@ -34,7 +34,7 @@ from faceloom.shards.index import DamageError, read_index
 
 
 def find_damaged(root: Path, *, thorough: bool = False) -> list[int]:
-    """The blocks whose tar, index or ledger fragment is not as the record lists it. None, unless footage could repair them.
+    """The blocks whose tar, index or ledger fragment is not as the record lists it. Empty unless :func:`is_repairable`.
 
     This lists two folders, and reads the fragments that the catalogue lacks. Only a ``thorough`` search reads every byte.
     """
@@ -86,6 +86,9 @@ class Remains:
     rows: pa.Table | None
     """Its ledger fragment, if that is intact or in the catalogue."""
     samples: set[str] | None
+    """All its samples, if they are known."""
+    sampled: set[str]
+    """Some or all of its samples."""
     ids: set[str]
     sources: dict[str, str]
     checksums: dict[str, str]
@@ -108,10 +111,11 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> Remains:
             if costs := open_if_there(root, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
                 ids.update(pq.read_table(costs, columns=["clip_id"])["clip_id"].to_pylist())
         with suppress(UserError):
-            lanes = read_people(root, ["clip_id", "part", "source_key"])
+            lanes = read_people(root, ["clip_id", "part", "source_key", "track"])
             known = lanes.filter(lanes["part"].to_numpy() == part).to_pylist()
-    sources = {row["clip_id"]: row["source_key"] for row in known}
-    return Remains(rows, samples, ids.union(samples or (), sources, checksums), sources, checksums)
+    sources = {row["clip_id"]: row["source_key"] for row in known if not row.get("of_clip")}
+    sampled = {row["track"] for row in known if row["track"]} if samples is None else samples
+    return Remains(rows, samples, sampled, ids.union(samples or (), sources, checksums), sources, checksums)
 
 
 def list_other_ids(root: Path, damaged: Sequence[int]) -> pa.ChunkedArray:

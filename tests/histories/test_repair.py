@@ -1,8 +1,14 @@
 """``build`` makes damaged blocks again, or names the footage that it lacks."""
 
+import pyarrow as pa
 import pytest
 
 from faceloom.errors import UserError
+from faceloom.shards._format.storage import write_table
+from faceloom.shards._format.writer import write_layer
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import LayerRecord, layer_ledger_path
+from faceloom.storage.location import location
 from tests.curation.exports.test_following import tree
 
 TAR, FRAGMENT = "shards/part-00000.base.tar", "ledger/part-00000.parquet"
@@ -82,3 +88,32 @@ def test_a_lost_record_costs_neither_blocks_nor_the_export(grown):
     remove(grown, "dataset.json")
     grown.build()
     assert (grown.trained(), grown.exported(), grown.run("verify")[0]) == (plain(0, 1, 2), plain(0, 1, 2), 0)
+
+
+def test_a_layer_stays_with_the_same_samples_and_loses_only_a_block_that_differs(grown):
+    for part in (0, 1):
+        write_layer(grown.dataset, part, "latents", [])
+        write_table(layer_ledger_path(grown.dataset, "latents", part), pa.table({"clip_id": [""]}))
+    base = DatasetRecord.load(grown.dataset).checksum
+    LayerRecord(layer="latents", complete=True, config={}, fingerprint="", base=base).save(grown.dataset)
+    for take, parts in ((1, ["part-00000", "part-00001"]), (3, ["part-00001"])):
+        grown.put(1, take)
+        grown.build()
+        remove(grown, TAR)
+        grown.build()
+        assert sorted(path.stem for path in grown.dataset.glob("layers/latents/*")) == parts
+    record = DatasetRecord.load(grown.dataset)
+    assert (base in record.continues, base in record.grown_from) == (True, False)
+
+
+def test_a_remote_block_is_repaired(studio, s3, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
+    studio.put(1, 1)
+    studio.build()
+    out = location(s3.put_folder(studio.dataset, "out/dataset")).parent
+    for name in (TAR, FRAGMENT):
+        (out / "dataset" / name).unlink()
+    studio.build(out=out, target=None, frames=None, size=None)
+    stored = s3.objects("out/dataset/")
+    assert all(stored[name] == (studio.dataset / name).read_bytes() for name in (TAR, FRAGMENT, "dataset.json"))
+    assert not [name for name in stored if name.startswith("next/")]

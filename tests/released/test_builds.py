@@ -132,3 +132,12 @@ def test_an_unfinished_build_ends_as_the_release_ended_it(run, task_file):
 
     assert not (dataset / "clips-in-progress").exists()
     assert_same_export(UNFINISHED / "export", FINISHED / "export")
+
+
+@pytest.mark.e2e
+def test_a_lost_ledger_is_made_again(run, task_file):
+    before, clips = {key: row["outcome"] for key, row in rows(DATASET).items()}, files(FINISHED, "*.mp4")
+    shutil.rmtree(DATASET / "ledger")
+    assert "repaired" in done(run(*BUILD, "--out", FINISHED))
+    assert "every file is intact" in done(run("verify", DATASET))
+    assert ({key: row["outcome"] for key, row in rows(DATASET).items()}, files(FINISHED, "*.mp4")) == (before, clips)

@@ -134,3 +134,12 @@ def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):
     assert "cut.mp4" not in json.dumps(read_all_answers(DATASET))
     holders = {name for name, data in files(BUILT).items() for each in gone if each.encode() in bytes(name) + data}
     assert holders <= {Path("dataset/dataset.json")}  # a revision keeps the ids of the clips that got it
+
+
+@pytest.mark.e2e
+def test_its_lost_blocks_are_repaired_with_their_cut(run, task_file):
+    before = {key: (row["review_cut"], row["person"]) for key, row in list_samples(BUILT).items()}
+    shutil.rmtree(DATASET / "shards")
+    assert "repaired" in done(run(*REVISED, "--out", BUILT))
+    assert "every file is intact" in done(run("verify", BUILT))
+    assert {key: (row["review_cut"], row["person"]) for key, row in list_samples(BUILT).items()} == before
