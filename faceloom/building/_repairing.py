@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware
+from faceloom.building._person.wanted import Wanted
 from faceloom.building._setup import Setup
 from faceloom.curation._repair.run import repair_blocks
 from faceloom.curation.manifest.clips import Manifest, open_manifest
@@ -20,6 +21,10 @@ def repair(setup: Setup) -> None:
     with attempts(setup.config.storage):
         if parts := find_damaged(request.dataset, thorough=request.repair):
             config = request.recipe.settings(Hardware.of_cluster(request.address), request.begun_with())
+            if config.people.photos:  # the blocks skipped other people
+                listed = next(_list_manifests(setup), None)
+                wanted = Wanted.of(request, config, listed.file, None, downloads=True) if listed else Wanted(request)
+                wanted.refuse_without_photos(config := wanted.fitted(config))
             with progress_display(setup.console, "repairing") as report:
                 lines = repair_blocks(request.dataset, parts, config, _list_manifests(setup), request.address, report)
             setup.say(lines)

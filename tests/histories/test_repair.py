@@ -2,6 +2,7 @@
 
 import pyarrow as pa
 import pytest
+from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_table
@@ -117,3 +118,15 @@ def test_a_remote_block_is_repaired(studio, s3, monkeypatch):
     stored = s3.objects("out/dataset/")
     assert all(stored[name] == (studio.dataset / name).read_bytes() for name in (TAR, FRAGMENT, "dataset.json"))
     assert not [name for name in stored if name.startswith("next/")]
+
+
+def test_a_build_that_skips_other_people_is_repaired_with_its_photos(studio, man, tmp_path):
+    Image.fromarray(man[0]).resize((704, 576)).save(photo := tmp_path / "him.png")
+    studio.put(1, 1)
+    studio.build(person=[photo])
+    before = lasting(studio.dataset)
+    remove(studio, TAR)
+    with pytest.raises(UserError, match="give the same to --person again"):
+        studio.build()
+    studio.build(person=[photo])
+    assert lasting(studio.dataset) == before
