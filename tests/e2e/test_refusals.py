@@ -43,13 +43,15 @@ def test_an_unknown_key_is_refused_by_the_nearest_name(manifest: Path, tmp_path:
     assert "flow.iterations" in faceloom(*arguments, "--set", "flow.iteration=3", exit_code=2).stderr
 
 
-def test_a_damaged_fragment_is_refused_by_its_name(manifest: Path, undisturbed: Path, tmp_path: Path) -> None:
+def test_a_damaged_fragment_is_named_by_the_plan_and_repaired_by_the_run(
+    manifest: Path, undisturbed: Path, tmp_path: Path
+) -> None:
     out = Path(shutil.copytree(undisturbed, tmp_path / "dataset"))
     fragment = ledger_path(out, 1)
     fragment.write_bytes(fragment.read_bytes()[:1000])
-    refused = faceloom(*curate_arguments(manifest, out), exit_code=2)
-    assert fragment.name in refused.stderr
-    assert "delete it" in refused.stderr
+    assert fragment.name in faceloom(*curate_arguments(manifest, out), "--plan", exit_code=2).stderr
+    assert "repaired 1 block (1)" in faceloom(*curate_arguments(manifest, out)).stdout
+    assert tree(out) == tree(undisturbed)
 
 
 @pytest.mark.parametrize(("address", "cause"), [("127.0.0.1:{port}", "[Errno 111]"), ("nonsense", "Invalid address")])

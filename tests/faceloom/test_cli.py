@@ -84,9 +84,15 @@ def test_help_shows_commands_in_the_order_of_their_use_and_flags_without_a_value
 def test_the_help_of_build_groups_its_options(run):
     panels = re.findall(r"╭─ (.*?) ─(.*?)╰", run("build", "--help")[1], re.DOTALL)
     options = {heading: re.findall(r"^│[ *]{1,4}(--[a-z-]+)", text, re.MULTILINE) for heading, text in panels}
-    assert options["Options"] == ["--out", "--column", "--address", "--reuse", "--retry-failed", "--help"], (
-        "an option has no heading"
-    )
+    assert options["Options"] == [
+        "--out",
+        "--column",
+        "--address",
+        "--reuse",
+        "--retry-failed",
+        "--repair",
+        "--help",
+    ], "an option has no heading"
     assert options["Plan and try first"] == ["--plan", "--sample", "--machine", "--hours", "--limit"]
     assert "Plan and try first" not in run("curate", "--help")[1]
 

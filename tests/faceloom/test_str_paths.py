@@ -34,7 +34,6 @@ PLUMBING = {
     "faceloom/inputs/cell_values.py",
     "faceloom/runtime/lease_file.py",
     "faceloom/runtime/supervision.py",
-    "faceloom/storage/location.py",
     "faceloom/storage/overwriting.py",
     "faceloom/storage/transfers.py",
     "faceloom/weights/downloads.py",

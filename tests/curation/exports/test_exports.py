@@ -335,6 +335,9 @@ def test_what_was_taken_down_is_not_exported(tmp_path):
     write_receipt(dataset, receipt)
     assert [clip.clip.source_key for _, block in first.blocks_left() for clip in block] == ["there"]
 
-    DatasetRecord.load(dataset).model_copy(update={"licences": ()}).save(dataset)  # a state that does not continue it
+    DatasetRecord.load(dataset).model_copy(update={"licences": ()}).save(dataset)  # another record of the same tars
+    assert [row["source_key"] for row in export(dataset, out, frames=5)[0]] == ["there"]
+
+    DatasetRecord.load(dataset).model_copy(update={"config_fingerprint": "other"}).save(dataset)
     with pytest.raises(UserError, match=r"taken down from .* on 2026-01-02; delete .*/out, which may still hold them"):
         prepare(dataset, out, "diffsynth", 5, CAPTION)
