@@ -130,3 +130,13 @@ def test_a_build_that_skips_other_people_is_repaired_with_its_photos(studio, man
         studio.build()
     studio.build(person=[photo])
     assert lasting(studio.dataset) == before
+
+
+def test_a_renamed_video_of_an_emptied_block_stays_dropped(grown):
+    grown.decide("drop", 2)
+    (grown.footage / "2.mp4").rename(grown.footage / "other.mp4")
+    grown.build()
+    remove(grown, TAR)
+    grown.run("verify", "--forget", "shards")
+    grown.build()
+    assert (grown.trained(), grown.exported(), grown.stored()) == (plain(0, 1), plain(0, 1), {0, 1, 2})

@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -35,7 +36,7 @@ from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources
 from faceloom.shards._format.storage import write_table
-from faceloom.shards.dataset import _Revision
+from faceloom.shards.dataset import DatasetRecord, _Revision
 
 _NAMED = 10
 
@@ -70,7 +71,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     judged = read_judged(dataset, revisions)
     seen = stored if reused is None else _merge(stored, _list_taken_down(reused))
     known = [] if reused is None else [(read_judged(reused, read_revisions(reused)), read_sources(reused))]
-    manifest, listed, lines = _rename(path, [*known, (judged, seen)], taken_down, contents)
+    manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], taken_down, contents)
     was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
@@ -119,6 +120,16 @@ def name_missing(request: Request) -> list[str]:
     """A note on the files that the dataset misses, for footage in which nothing could be listed."""
     judged = read_judged(request.dataset, read_revisions(request.dataset))
     return [*_tell_missing(request, _find_missing(judged, read_sources(request.dataset), pa.array([], pa.uint64())))]
+
+
+def _with_forgotten(request: Request, judged: pa.Table) -> pa.Table:
+    """``judged`` and the sources of emptied blocks. They must return under the names that their decisions have."""
+    with suppress(UserError):
+        if any(each.cause == "repair" for each in DatasetRecord.load(request.dataset).history):
+            last = list_sources(open_manifest(request.manifest)).select([*NAMES, "source", "path"])
+            forgotten = last.filter(~among(last["source"], judged["source"]))
+            return pa.concat_tables([judged, forgotten], promote_options="default")
+    return judged
 
 
 def _rename(
