@@ -11,7 +11,7 @@ from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.shards._format.record import Record, SealedRecord
-from faceloom.shards._format.replacing import UnfinishedReplacement, put_in_place
+from faceloom.shards._format.replacing import UnfinishedReplacement, discard_prepared, put_in_place
 from faceloom.shards._format.storage import read_bytes
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath, location
@@ -183,6 +183,12 @@ class DatasetRecord(SealedRecord):
     def save(self, root: AnyPath, name: str = RECORD_NAME) -> None:
         """Write ``root/dataset.json`` atomically."""
         self.write(location(root) / name)
+
+    def _give_way(self, root: Path) -> None:
+        """Replace this record and other files of ``root`` by the prepared ones. From the first write on, these count."""
+        self.model_copy(update={"has_next": True}).save(root)
+        put_in_place(root, RECORD_NAME)
+        discard_prepared(root)
 
     def in_work(self, root: AnyPath) -> "DatasetRecord":
         """The record of the run that adds clips to this dataset, which is at ``root``; without such a run, this record.

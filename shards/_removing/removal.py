@@ -23,7 +23,7 @@ from faceloom.shards._format.inventory import forget_files, read_inventory, writ
 from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
-from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
+from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.reviewed_people import as_found
 from faceloom.shards._format.spreading import count_bytes, map_large, map_small
 from faceloom.shards._format.stills import read_stills, remove_unlisted, write_stills
@@ -48,7 +48,6 @@ from faceloom.shards.dataset import (
     _PRECUT_FOLDER,
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
-    RECORD_NAME,
     SHARD_FOLDER,
     TRIAL_FOLDER,
     DatasetRecord,
@@ -119,10 +118,7 @@ def _replace(root: Path, record: DatasetRecord, new: DatasetRecord, receipt: Rec
     names = ("/".join(path.parts[len(prepared.parts) :]) for path in files_below(prepared))
     receipt = receipt.model_copy(update={"files": tuple(sorted(names))})
     write_receipt(prepared, receipt)
-    # From here on, the dataset is the new one.
-    record.model_copy(update={"has_next": True}).save(root)
-    put_in_place(root, RECORD_NAME)
-    discard_prepared(root)
+    record._give_way(root)
     return receipt
 
 

@@ -13,13 +13,12 @@ from faceloom.shards._format.catalogue import remove_volumes
 from faceloom.shards._format.inventory import read_inventory, write_inventory
 from faceloom.shards._format.ledger_reading import read_files
 from faceloom.shards._format.measures import read_measures, read_values, remove_rows
-from faceloom.shards._format.replacing import NEXT_FOLDER, discard_prepared, put_in_place
+from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.storage import files_below, read_bytes, remove_files, write_table
 from faceloom.shards._format.worse_copies import read_copies, without, write_copies
 from faceloom.shards._repairing.damage import has_intact_fragment
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
-    RECORD_NAME,
     SHARD_FOLDER,
     DatasetRecord,
     ManifestSummary,
@@ -45,6 +44,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     on under a new checksum, and its layers lose the parts with other samples.
     """
     prepared, shards, ledger, changed = root / NEXT_FOLDER, list(record.shards), list(record.ledger), {}
+    only_shards = set()
     for part in parts:
         shards[part] = read_layer_file(prepared, part)
         sha256 = hashlib.sha256(read_bytes(ledger_path(prepared, part))).hexdigest()
@@ -52,10 +52,11 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
             continue
         if shards[part] == record.shards[part] and has_intact_fragment(root, record, part):
             # The old rows still know why a video was rejected that is gone now.
-            own = (path for path in files_below(prepared) if path.stem == part_name(part))
-            remove_files([path for path in own if path.parent.name != SHARD_FOLDER])
+            only_shards.add(part_name(part))
         else:
             ledger[part], changed[part] = sha256, read_prepared(root, part)
+    beside = (path for path in files_below(prepared) if path.parent.name != SHARD_FOLDER)
+    remove_files([path for path in beside if path.stem in only_shards])
     new = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(ledger)})
     if changed:
         new = _continue(root, record, new, changed)
@@ -67,9 +68,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
             remove_files([layer_ledger_path(root, layer, part)])
             remove_files([tar_path(root, part, layer), index_path(root, part, layer)])
     new.save(prepared)
-    record.model_copy(update={"has_next": True}).save(root)
-    put_in_place(root, RECORD_NAME)
-    discard_prepared(root)
+    record._give_way(root)
     return new
 
 

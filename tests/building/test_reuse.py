@@ -17,7 +17,7 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._removing import removal, takedown
+from faceloom.shards._removing import takedown
 from faceloom.shards.dataset import ledger_path
 from tests.building.test_hardware import node
 from tests.curation.ledgers import write_whole_dataset
@@ -68,7 +68,7 @@ def test_a_file_that_was_taken_down_does_not_come_back_under_another_name(footag
 
 def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_path, run, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(removal, "put_in_place", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("faceloom.shards.dataset.put_in_place", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             take([old], ANNA)
     before = files(old)

@@ -283,7 +283,7 @@ def test_a_dataset_behind_a_url_ends_as_one_in_a_folder(
             client.put_object(Bucket="footage", Key=f"set/{path.relative_to(local)}", Body=path.read_bytes())
     remote = location("s3://footage/set")
     with monkeypatch.context() as patch:
-        patch.setattr(removal, "put_in_place", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("faceloom.shards.dataset.put_in_place", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             take([remote])
     take([local])

@@ -14,7 +14,7 @@ from faceloom.shards._format.captions import CAPTIONS
 from faceloom.shards._format.catalogue import Catalogue, Extract
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.sample_places import PLACES
-from faceloom.shards._removing import removal, takedown
+from faceloom.shards._removing import takedown
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.verify import verify
@@ -130,7 +130,8 @@ def test_the_catalogue_does_not_hide_a_fragment_that_was_put_back(root, built):
 
 
 @pytest.mark.parametrize(
-    "killed_in", [None, (catalogue_files, "write_table"), (removal, "put_in_place"), (takedown, "_fill_catalogue")]
+    "killed_in",
+    [None, (catalogue_files, "write_table"), ("faceloom.shards.dataset.put_in_place",), (takedown, "_fill_catalogue")],
 )
 def test_the_catalogue_keeps_nothing_of_her_and_all_of_the_others(root, monkeypatch, killed_in):
     (first,) = root.glob("catalogue/ledger-00000-*")

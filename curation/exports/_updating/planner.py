@@ -22,7 +22,7 @@ from faceloom.curation.exports.outcomes import _open_fragments, committed_parts,
 from faceloom.curation.exports.targets import ASIDE
 from faceloom.shards._contents.columns import Sources
 from faceloom.shards._format.left_out import despite, reasons_of, unwanted
-from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["takedowns", "review", "all", "run"]
@@ -175,8 +175,8 @@ class _Planner:
         if self._target.paired and self._scope == "takedowns":
             if (drivers := drivers_of(fragment)) is None:
                 yield from fragment["clip_id"].to_pylist()
-            corpora, taken_down = self._samples[part]["dataset"].unique().to_pylist(), kept_out(self._dataset)
-            yield from (clip for clip, path in (drivers or {}).items() if taken_down.has_file(path, corpora))
+            corpora = self._samples[part]["dataset"].unique().to_pylist()
+            yield from (clip for clip, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora))
 
     def _find_borrowers(self, fragment: pa.Table) -> Iterator[str]:
         """The clips whose reference or voice is from a sample that the export may no longer show."""
@@ -209,6 +209,10 @@ class _Planner:
         parts = (part for column, part in target.columns.items() if column not in target.nullable)
         names = (target.file(part, row["clip_id"]) for part in parts if not absent.get(part))
         return all(name in self._aside or (self._out / name).is_file() for name in names)
+
+    @cached_property
+    def _taken_down(self) -> KeptOut:
+        return kept_out(self._dataset)
 
     @cached_property
     def _aside(self) -> set[str]:
