@@ -1,7 +1,6 @@
 """The engine with workers that do as they are told, on a true Ray."""
 
 import os
-import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -421,9 +420,12 @@ def test_a_stream_may_have_more_parts_than_expected_and_break_off(chain: Chain) 
 
 
 def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, monkeypatch) -> None:
-    disk = shutil.disk_usage(tmp_path)
-    if _kept_copies._is_in_memory(tmp_path) or disk.free < max(disk.total / 8, 22 << 30):
-        pytest.skip("this disk has no room to keep anything")
+    class OnRoomyDisk(_kept_copies.KeptCopies):
+        def __init__(self, config):
+            _kept_copies._is_in_memory, _kept_copies._FREE_SHARE, _kept_copies._FREE_BYTES = lambda _: False, 0, 0
+            super().__init__(config)
+
+    monkeypatch.setattr("faceloom.runtime._keepers.KeptCopies", OnRoomyDisk)  # it runs in a process of its own
     config, clip = StorageConfig(scratch=str(tmp_path)), Clip("test", "a", "memory://a.mp4")
     monkeypatch.setattr(fetch, "download", fetched := Mock(side_effect=lambda _, copy, __: copy.write_text("a")))
     with keeping_sources(config):
