@@ -5,21 +5,21 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.measures import MEASURES_FOLDER, MeasureRecord, find_measure, read_part
 from faceloom.shards._format.measures import RECORD_NAME as MEASURE_RECORD
 from faceloom.shards._format.storage import read_range
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 
 
 def measured_rows(dataset: Path, part: int, measure: str, columns: Sequence[str]) -> list[dict[str, Any]]:
-    """The rows of ``part`` with ``clip_id`` and these ``columns`` of a measure; none if the dataset lacks it.
+    """The samples of ``part`` with ``clip_id`` and these ``columns`` of a measure; none if the dataset lacks it.
 
     Raises :class:`UserError` if the measuring is unfinished.
     """
-    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *columns])
+    (table,) = ClipTable(dataset, [part]).samples(columns)
     if columns[0] not in table.column_names:
         file = f"{MEASURES_FOLDER}/{measure}/{MEASURE_RECORD}"
         if not has_file(dataset, file):

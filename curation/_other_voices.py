@@ -13,10 +13,10 @@ from faceloom.curation._audio.roles import (
     OVERLAP_COLUMN,
     other_voice,
 )
-from faceloom.curation._batches import PART, Fragments
 from faceloom.curation._measured import measured_rows
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import PART, ClipTable
 from faceloom.shards._format.measures import find_measure, read_values, with_values
 from faceloom.shards.dataset import DatasetRecord
 
@@ -36,7 +36,7 @@ def samples_with_other_voice(dataset: Path) -> str | None:
     columns, later = [LISTENING_COLUMN, OVERLAP_COLUMN], find_measure(dataset, MEASURE)
     shortfall = None if later is None else later.shortfall(DatasetRecord.load(dataset))
     suspect = (pc.field(LISTENING_COLUMN) > MOST_LISTENING_S) | (pc.field(OVERLAP_COLUMN) > MOST_OVERLAP_S)
-    for batch in Fragments(dataset).batches(["outcome", *columns, *(["clip_id"] if later else [])]):
+    for batch in ClipTable(dataset).batches(["outcome", *columns, *(["clip_id"] if later else [])]):
         if LISTENING_COLUMN not in batch.column_names:
             if later is None or not set(columns) <= {column.name for column in later.columns}:
                 continue

@@ -9,11 +9,12 @@ from PIL import Image
 
 from faceloom.curation.footage.given_files import read_image
 from faceloom.curation.landmark_videos import render_clip, retarget
-from faceloom.curation.ledger import manifest_rows, read_ledger
+from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.notes import why_not_kept
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import AnyPath, location
@@ -94,7 +95,7 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
         Image.fromarray(read_image(whole)[_HEAD]).save(portrait)
     drawn, moved = folder / DEMO[0].name, folder / f"{portrait.stem}.mp4"
     if _outdated(drawn, dataset / RECORD_NAME):
-        clips = manifest_rows(read_ledger(dataset, ["clip_id", "source_key", "of_clip"])).to_pylist()
+        clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_clip(dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), drawn)
     if _outdated(moved, portrait, woman):
         retarget(portrait, woman, moved)

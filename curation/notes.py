@@ -7,12 +7,12 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import Fragments
 from faceloom.curation.config import CurationConfig, kept_defaults
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.redecide import StatisticColumns
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards.schema import HEIGHT
 
 
@@ -43,7 +43,7 @@ def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -
 def _small_faces_note(dataset: Path, config: CurationConfig) -> str | None:
     """How many samples show a smaller face than the rule on its size suggests, and what to set; None if none does."""
     least, samples, small = config.character.min_face_window_share, 0, 0
-    for batch in Fragments(dataset).batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
+    for batch in ClipTable(dataset).batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
         kept = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
         share = kept["face_height_px"] * kept["upscale"] / HEIGHT  # all that earlier releases stored
         if "face_crop_share" in kept:

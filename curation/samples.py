@@ -5,13 +5,11 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.storage import parquet_sources
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, CLIP_ID, decode_field
@@ -62,18 +60,18 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
     They come from the ledger, which also knows why a clip has no sample. A replaced clip is found only by its id.
     """
     dataset = location(dataset)
-    replaced = Replaced(dataset, DatasetRecord.load(dataset).in_work(dataset))
-    named = None if clip is None else (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
-    refused: list[str] = []
-    kept = 0
-    for fragment, source in parquet_sources(sorted((dataset / LEDGER_FOLDER).glob("part-*.parquet"))):
-        rows = pq.read_table(source, columns=_LEDGER_COLUMNS, filters=named)
-        for row in (rows if clip in rows["clip_id"].to_pylist() else replaced.without(rows)).to_pylist():
-            if row["outcome"] == "kept":
-                kept += 1
-                yield int(fragment.stem.removeprefix("part-")), row["clip_id"]
-            elif clip is not None:
-                refused.append(_why_not(row))
+    DatasetRecord.load(dataset)
+    table, refused, kept = ClipTable(dataset), [], 0
+    named = pc.scalar(True) if clip is None else pc.field("source_key") == clip
+    current = (
+        row | {"part": part} for part, rows in table.blocks(_LEDGER_COLUMNS) for row in rows.filter(named).to_pylist()
+    )
+    for row in table.find(filter(None, [clip]), _LEDGER_COLUMNS).values() or current:
+        if row["outcome"] == "kept":
+            kept += 1
+            yield row["part"], row["clip_id"]
+        elif clip is not None:
+            refused.append(_why_not(row))
     if refused and not kept:
         raise UserError(
             f"{clip} has no sample in {dataset}: {refused[0]}; list all clips with: faceloom status {dataset} --clips"

@@ -8,7 +8,6 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import Fragments
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
@@ -17,6 +16,7 @@ from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS, are_photos
@@ -39,7 +39,7 @@ class Status:
     blocks: int
     """Number of committed blocks."""
     drivers: tuple[Sighting, ...]
-    _surveyed: tuple[Fragments, Sources] | None = field(default=None, repr=False, compare=False)
+    _surveyed: tuple[ClipTable, Sources] | None = field(default=None, repr=False, compare=False)
     _is_photo: pa.ChunkedArray | None = field(default=None, repr=False, compare=False)
 
     @property
@@ -138,15 +138,15 @@ def status_of(dataset: AnyPath) -> Status:
     record = DatasetRecord.load(dataset).in_work(dataset)
     leases = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(found for path in leases if (found := sighting(path)) is not None)
-    fragments, survey, tables, photos = Fragments(dataset), SourceSurvey(), [], []
-    for batch in fragments.batches([*_COUNTED, *KEYS, "path"]):
+    clip_table, survey, tables, photos = ClipTable(dataset), SourceSurvey(), [], []
+    for batch in clip_table.batches([*_COUNTED, *KEYS, "path"]):
         survey.add(batch)
         photos += pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept")).chunks
         tables.append(batch.select([name for name in _COUNTED if name in batch.column_names]))
     ledger = pa.concat_tables(tables, promote_options="default") if tables else SCHEMA.empty_table().select(_COUNTED)
     blocks = len(committed(dataset, record.manifest.blocks))
     return Status(
-        dataset, record, ledger, blocks, drivers, (fragments, survey.finish()), pa.chunked_array(photos, pa.bool_())
+        dataset, record, ledger, blocks, drivers, (clip_table, survey.finish()), pa.chunked_array(photos, pa.bool_())
     )
 
 

@@ -13,15 +13,15 @@ import pyarrow.compute as pc
 from faceloom.curation._reselect.block import COLUMNS, Block, Question, reselect
 from faceloom.curation._reselect.outlook import Foreseen, Outlook
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import committed, manifest_rows, read_fragments
+from faceloom.curation.ledger import committed, manifest_rows
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host._counting import counting
 from faceloom.runtime.subprocesses import apart
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.receipts import KeptOut, kept_out
-from faceloom.shards._format.replaced import read_replaced
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 
 _WORTH_A_PROCESS_S = 600.0
@@ -73,12 +73,12 @@ def reselect_dataset(
 
 def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
     """The clips of some of ``parts``, the same every time, and their seconds of footage."""
-    drawn, seconds, replaced = {}, 0.0, read_replaced(dataset)
-    for part in np.random.default_rng(0).permutation(parts).tolist():
+    drawn, seconds = {}, 0.0
+    shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
+    for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):
         if seconds >= most_s:
             break
-        (rows,) = read_fragments([ledger_path(dataset, part)], [*COLUMNS, "duration_s"])
-        drawn[part] = manifest_rows(replaced.without(rows))
+        drawn[part] = manifest_rows(rows)
         seconds += pc.sum(drawn[part]["duration_s"]).as_py() or 0.0
     return drawn, seconds
 
@@ -92,7 +92,7 @@ def _answers(dataset: Path, blocks: Sequence[Block], questions: Sequence[Questio
     for block, answers in zip(blocks, apart(work, blocks, workers, math.inf), strict=True):
         if not isinstance(answers, list):
             raise UserError(
-                answers or f"a process died at {ledger_path(dataset, block.part)}; free some memory, and try again"
+                answers or f"a process died at block {block.part} of {dataset}; free some memory, and try again"
             )
         yield answers
 

@@ -8,9 +8,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import PART, Fragments
 from faceloom.curation._time.sources import KEYS, Sources, SourceSurvey
 from faceloom.curation._time.table import COLUMNS, Spans, conformed, stretch_table
+from faceloom.shards._contents.clips import PART, ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.schema import FRAMES, decode_field
@@ -19,19 +19,19 @@ LOOKED_UP = 200
 """For so many clips without ``stretches``, the place of the first sample is read from its shard."""
 
 
-def stretch_batches(dataset: Path, surveyed: tuple[Fragments, Sources] | None = None) -> Iterator[pa.Table]:
+def stretch_batches(dataset: Path, surveyed: tuple[ClipTable, Sources] | None = None) -> Iterator[pa.Table]:
     """All stretches of ``dataset``, in tables that each have whole sources; see :func:`stretch_table`.
 
     The ledger is read twice, or once if its sources were ``surveyed`` already. Memory holds a few batches, and a few numbers
     per source. Raises :class:`UserError` if the ledger cannot be read.
     """
     if surveyed is None:
-        fragments, survey = Fragments(dataset), SourceSurvey()
-        for batch in fragments.batches(KEYS):
+        clip_table, survey = ClipTable(dataset), SourceSurvey()
+        for batch in clip_table.batches(KEYS):
             survey.add(batch)
-        surveyed = fragments, survey.finish()
-    fragments, sources = surveyed
-    for _, stretches in rows_and_stretches(dataset, sources, fragments.batches(COLUMNS)):
+        surveyed = clip_table, survey.finish()
+    clip_table, sources = surveyed
+    for _, stretches in rows_and_stretches(dataset, sources, clip_table.batches(COLUMNS)):
         yield stretches
 
 

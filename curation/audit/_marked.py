@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import Fragments, joined
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.reviews import Review, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable, joined
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, Place
 from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._format.places import Places, place_of
@@ -115,7 +115,7 @@ def _rows_of(root: Path, sources: set[str], clips: set[str], statistics: Iterabl
     """The ledger's rows of these ``sources``, and of the sources of these ``clips``."""
     named, ids = (pa.array(each, pa.string()) for each in (sources, clips))
     found = []
-    for batch in Fragments(root).batches([*_COLUMNS, *statistics]):
+    for batch in ClipTable(root).batches([*_COLUMNS, *statistics]):
         keys = batch["source_key"].cast(pa.string())
         of_clips = keys.filter(pc.is_in(batch["clip_id"], ids)).combine_chunks()
         found.append(batch.filter(pc.or_(pc.is_in(keys, named), pc.is_in(keys, of_clips))))

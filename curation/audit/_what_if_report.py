@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
-from faceloom.curation._batches import Fragments
 from faceloom.curation._time.sources import KEYS
 from faceloom.curation.audit._what_if_time import TimeAfter, TimeSurvey
 from faceloom.curation.audit.moves import Move, _write_list, moves_of
 from faceloom.curation.audit.what_if import WhatIf, _batches_of, _Deciding
 from faceloom.curation.config import reconfigured, recorded_config
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -32,13 +32,13 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     Raises :class:`UserError` like :func:`what_if_of` and :func:`write_moves`.
     """
     was = recorded_config(DatasetRecord.load(dataset).config)
-    config, fragments = reconfigured(was, source, overrides), Fragments(dataset)
-    deciding = _Deciding(was, config, _batches_of(fragments, was), values=False)
+    config, clip_table = reconfigured(was, source, overrides), ClipTable(dataset)
+    deciding = _Deciding(was, config, _batches_of(clip_table, was), values=False)
     time = TimeSurvey(was, config) if was._every_second else None
     first: list[Move] = []
 
     def decide() -> Iterator[Iterator[Move]]:
-        for batch in _batches_of(fragments, was, *KEYS, "t0_s", "t1_s"):
+        for batch in _batches_of(clip_table, was, *KEYS, "t0_s", "t1_s"):
             decided = deciding.add(batch)
             first.extend(islice(moves_of(batch, decided), limit - len(first)))
             if time:
@@ -51,4 +51,4 @@ def report(dataset: Path, source: str | None, overrides: Sequence[str], limit: i
     else:
         _write_list((move for moves in decide() for move in moves), out)
     result = deciding.finish()
-    return Report(result, first, time.after(fragments, result) if time else None)
+    return Report(result, first, time.after(clip_table, result) if time else None)

@@ -7,7 +7,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import ROW, Fragments
 from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import SourceSurvey
 from faceloom.curation._time.spans import shares
@@ -18,6 +17,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.redecide import KEPT, StatisticColumns
 from faceloom.curation.rules.table import rules_under
+from faceloom.shards._contents.clips import ROW, ClipTable
 
 
 @dataclass(frozen=True)
@@ -56,14 +56,12 @@ class TimeSurvey:
             rule.name for rule in _looser_rules(StatisticColumns(batch, self._was), self._was, self._config)
         }
 
-    def after(self, fragments: Fragments, result: WhatIf) -> TimeAfter:
-        """The effect of ``result``, which is that of all batches of ``fragments``. Reads their stretches."""
+    def after(self, clip_table: ClipTable, result: WhatIf) -> TimeAfter:
+        """The effect of ``result``, which covers all of ``clip_table``. Reads their stretches."""
         before, now = result.before.outcome == KEPT, result.now.outcome == KEPT
         is_dropped, looser = before & ~now, pa.array(self._looser, pa.string())
         before_s = now_s = lost_s = 0.0
-        for rows, stretches in rows_and_stretches(
-            fragments.dataset, self._sources.finish(), fragments.batches(COLUMNS)
-        ):
+        for rows, stretches in rows_and_stretches(clip_table.root, self._sources.finish(), clip_table.batches(COLUMNS)):
             dropped = rows["clip_id"].filter(is_dropped[rows[ROW].to_numpy()]).combine_chunks()
             kept = stretches.filter(pc.equal(stretches["outcome"], "kept"))
             left = kept.filter(pc.invert(pc.is_in(kept["sample"], dropped)))

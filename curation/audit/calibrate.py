@@ -14,7 +14,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.config import set_leaf
-from faceloom.curation._batches import read_current
 from faceloom.curation.audit._learning import caveats, learn
 from faceloom.curation.audit._marked import read_marks
 from faceloom.curation.audit.limits import Limit, Values, limits_under
@@ -25,6 +24,7 @@ from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
@@ -112,7 +112,7 @@ def calibrate(
             f"--quantile {quantile:g} must be between 0 and 0.5: it is the share of clips that a lower limit rejects"
         )
     chosen = [statistic for statistic in known.values() if not names or statistic.name in names]
-    rows = read_current(dataset, ["of_clip", "outcome", "rule", *(statistic.name for statistic in chosen)])
+    rows = ClipTable(dataset).read(["of_clip", "outcome", "rule", *(statistic.name for statistic in chosen)])
     own = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
     ledger = rows.filter(pa.array(own))
     if not len(ledger):

@@ -36,16 +36,15 @@ from faceloom.curation.audit.sheets import (
     write_text,
 )
 from faceloom.curation.audit.views import views
-from faceloom.curation.ledger import read_ledger
 from faceloom.curation.samples import kept_clips, kept_samples
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.people import COLUMNS, read_people, with_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._reading.motion_weight import motion_weight
-from faceloom.shards._selecting.traits import ledger_fragments
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
@@ -107,9 +106,8 @@ def _write_kept(dataset: Path, out: Path, clip: str | None, by_source: bool) -> 
     kept = {clip_id for _, clip_id in kept_clips(dataset, clip)}
     names: dict[str, str] = {}
     if by_source:
-        columns = ["clip_id", "source_key", "t0_s", "t1_s"]
-        rows = zip(*(read_ledger(dataset, columns)[name].to_pylist() for name in columns), strict=True)
-        names = {clip_id: sheet_name(*span) for clip_id, *span in rows if clip_id in kept}
+        rows = ClipTable(dataset).find(kept, ["source_key", "t0_s", "t1_s"])
+        names = {clip_id: sheet_name(row["source_key"], row["t0_s"], row["t1_s"]) for clip_id, row in rows.items()}
     else:
         for clip_id in kept:
             refuse_foreign(out / f"{clip_id}.png", is_sheet)
@@ -130,7 +128,7 @@ def _people(dataset: Path, samples: set[str]) -> dict[str, dict[str, Any]]:
     """``person`` and ``person_name`` by clip id, if the dataset knows its people."""
     if not has_people(dataset):
         return {}
-    rows = pa.concat_tables(ledger_fragments(dataset, ["clip_id", "of_clip", "track"]), promote_options="default")
+    rows = pa.concat_tables(ClipTable(dataset).samples(["of_clip", "track"]), promote_options="default")
     rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(samples, pa.string())))
     rows = with_people(rows, read_people(dataset, ["track", *COLUMNS]))
     return {row.pop("clip_id"): row for row in rows.select(["clip_id", *COLUMNS]).to_pylist()}

@@ -52,7 +52,7 @@ from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Box, landmarker_file
 from faceloom.runtime.subprocesses import apart
-from faceloom.shards._format.places import fragments
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.receipts import refuse_put_back
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
@@ -113,10 +113,8 @@ def _is_known(row: Mapping[str, Any], config: CurationConfig | None) -> bool:
 
 def _find_parts(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> list[int | None]:
     """The block of each row that has no checksum. Its analysis may have one."""
-    ids, parts = {row["clip_id"] for row in rows if not row.get("file_checksum")}, dict[str, int]()
-    for part, fragment in fragments(dataset, ["clip_id"]) if ids else ():
-        parts |= dict.fromkeys(ids.intersection(fragment["clip_id"].to_pylist()), part)
-    return [parts.get(row["clip_id"]) for row in rows]
+    found = ClipTable(dataset).find(row["clip_id"] for row in rows if not row.get("file_checksum"))
+    return [found.get(row["clip_id"], {}).get("part") for row in rows]
 
 
 def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | None = None) -> Picture:

@@ -11,11 +11,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation import _batches
-from faceloom.curation._batches import Fragments, Numbering, read_current
+from faceloom.curation._batches import Numbering
 from faceloom.curation._vision.leap_marks import shots_differ
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
-from faceloom.curation.ledger import SCHEMA, read_fragments
+from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
 from faceloom.curation.rules.redecide import (
@@ -32,6 +31,8 @@ from faceloom.curation.rules.redecide import (
     statistics_of_rules,
 )
 from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.shards._contents import clips as _clips
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards.dataset import DatasetRecord
@@ -124,7 +125,7 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
     measured. ``ledger`` needs the columns of :func:`ledger_columns`, as far as it
     was written with them.
     """
-    batches = [ledger.slice(start, _batches.BATCH_ROWS) for start in range(0, len(ledger), _batches.BATCH_ROWS)]
+    batches = [ledger.slice(start, _clips.BATCH_ROWS) for start in range(0, len(ledger), _clips.BATCH_ROWS)]
     deciding = _Deciding(was, config, batches)
     for batch in batches:
         deciding.add(batch)
@@ -138,9 +139,9 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     does not exist.
     """
     dataset = find_dataset(dataset)
-    was, fragments = recorded_config(DatasetRecord.load(dataset).config), Fragments(dataset)
-    deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(fragments, was))
-    for batch in _batches_of(fragments, was):
+    was, clip_table = recorded_config(DatasetRecord.load(dataset).config), ClipTable(dataset)
+    deciding = _Deciding(was, reconfigured(was, source, overrides), _batches_of(clip_table, was))
+    for batch in _batches_of(clip_table, was):
         deciding.add(batch)
     return deciding.finish()
 
@@ -152,7 +153,7 @@ def what_if_with_clips(
     dataset = find_dataset(dataset)
     was = recorded_config(DatasetRecord.load(dataset).config)
     now = reconfigured(was, source, overrides)
-    ledger = read_current(dataset, [*ledger_columns(was), "source_key", "t0_s", "t1_s"])
+    ledger = ClipTable(dataset).read([*ledger_columns(was), "source_key", "t0_s", "t1_s"])
     return what_if(ledger, was, now), ledger
 
 
@@ -163,12 +164,12 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     return ["clip_id", "of_clip", "outcome", "rule", "value", "threshold", "leap_marks", CUT, *sorted(read)]
 
 
-def _batches_of(fragments: Fragments, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
+def _batches_of(clip_table: ClipTable, was: CurationConfig, *more: str) -> Iterator[pa.Table]:
     """Batches with the :func:`ledger_columns` and ``more``."""
     marks = SCHEMA.field("leap_marks")
     # A later version may have resumed the run. Then the earlier rows count as rows without marks.
-    last_has_marks = cache(lambda: next(read_fragments(fragments.paths[-1:], [marks.name])).num_columns > 0)
-    for batch in fragments.batches([*ledger_columns(was), *more]):
+    last_has_marks = cache(lambda: marks.name in clip_table.list_columns())
+    for batch in clip_table.batches([*ledger_columns(was), *more]):
         lacking = marks.name not in batch.column_names and last_has_marks()
         yield batch.append_column(marks, pa.nulls(len(batch), marks.type)) if lacking else batch
 

@@ -8,22 +8,20 @@ from logging import getLogger
 from pathlib import Path
 from typing import Any, Protocol
 
-import pyarrow.compute as pc
-
 from faceloom.curation.captions._by_build import BY_BUILD, is_stand_in
 from faceloom.curation.captions._replaced import Replaced
 from faceloom.curation.captions._replies import REFUSES, clean_stored
 from faceloom.curation.captions.sources import CaptionSource, Sample
 from faceloom.curation.captions.store import FROM_FILE, Caption, label_caption, read_captions, write_captions
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.presence import forget_lost
 from faceloom.shards._format.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards._format.inventory import expect_files
-from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
+from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.sample_captions import FROM_LABEL
-from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.storage.location import location
@@ -182,8 +180,7 @@ def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
 
 def kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
     """The kept clips of a part, each with its labels as JSON. They are small enough to be sent to a worker."""
-    (ledger,) = read_fragments([ledger_path(root, part)], [*COLUMNS, "outcome", "labels"])
-    rows = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept"))).to_pylist()
+    rows = next(ClipTable(root, [part]).samples(["source_key", "labels"], taken_down)).to_pylist()
     entries: dict[str, dict[str, Entry]] = {}
     try:
         for entry in read_index(index_path(root, part)).entries:

@@ -8,10 +8,9 @@ from pathlib import Path
 import pyarrow as pa
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import read_fragments
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.table import first_failure
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards._contents.clips import ClipTable
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
 _MIN_SYNCNET_GAIN = 3
@@ -43,7 +42,7 @@ def unfit_audio(dataset: Path, part: int, config: CurationConfig) -> dict[str, s
     """The clips of ``part`` that break a limit, each with the reason. A clip without a statistic passes its limit."""
     if not is_judged_later(config.sound):
         return {}
-    (table,) = read_fragments([ledger_path(dataset, part)], ["clip_id", *config.sound.statistics])
+    (table,) = ClipTable(dataset, [part]).samples(config.sound.statistics)
     return judge_audio(table, config)
 
 

@@ -20,19 +20,19 @@ import pyarrow.parquet as pq
 
 from faceloom.curation._clip_lengths import _ROUNDED_S
 from faceloom.curation.exports.outcomes import _read_fragments
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.cuts import find_successors, read_cut_samples
-from faceloom.shards._format.left_out import DROPPED, despite, unwanted
-from faceloom.shards._format.receipts import COLUMNS, kept_out
+from faceloom.shards._format.left_out import despite, unwanted
+from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import parquet_source, write_table
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import Selection
-from faceloom.shards._selecting.traits import ledger_fragments, read_traits, samples_meeting
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards._selecting.traits import read_traits, samples_meeting
+from faceloom.shards.dataset import DatasetRecord
 
 _NAME = "chosen.parquet"
 
@@ -76,8 +76,7 @@ def select(
     traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
     table = SampleTable(dataset, base)
     allowed = samples_meeting(table, traits, where)
-    paths = [ledger_path(dataset, part) for part in range(base.manifest.blocks)]
-    ids = [ledger["clip_id"].combine_chunks() for ledger in read_fragments(paths, ["clip_id"])]
+    ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).samples()]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
     if "chosen" in stored.column_names:
@@ -87,7 +86,7 @@ def select(
     if np.any(before & ~allowed):
         raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
     left_out = table.left_out()
-    is_dropped = traits.among(left_out["clip_id"].filter(pc.ends_with(left_out["reason"], DROPPED)))
+    is_dropped = traits.among(table.sources.dropped["clip_id"])
     is_unwanted = (traits.among(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
     allowed = allowed & ~is_unwanted
     before |= traits.among(
@@ -125,7 +124,7 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
     if (found := _read(out)) is None:
         return
     stored, taken_down = found[0], kept_out(dataset)
-    left = [taken_down.without(ledger)["clip_id"].combine_chunks() for ledger in ledger_fragments(dataset, [*COLUMNS])]
+    left = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).samples((), taken_down)]
     write_table(out / _NAME, stored.filter(pc.is_in(stored["clip_id"], pa.chunked_array(left, pa.string()))))
 
 

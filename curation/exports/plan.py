@@ -8,8 +8,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pyarrow.compute as pc
-
 from faceloom.curation._music import find_music
 from faceloom.curation._other_voices import shared_audio
 from faceloom.curation._pipeline import judged
@@ -43,22 +41,21 @@ from faceloom.curation.exports.outcomes import (
     committed_parts,
 )
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people_of_samples import has_people
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out, read_receipts, told_of
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import file_names, make_folder
 from faceloom.shards._selecting.selection import Selection
-from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path
+from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -307,7 +304,7 @@ def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple
     table = SampleTable(dataset, base)
     if not (meet := frozenset(select_ids(table, where).to_pylist())):
         raise UserError(f"no kept clip meets: {where}")
-    ids = [ledger["clip_id"] for _, ledger in fragments(dataset, ["clip_id"], range(base.manifest.blocks))]
+    ids = [rows["clip_id"] for rows in ClipTable(dataset, range(base.manifest.blocks)).samples()]
     chosen = [meet.intersection(each.to_pylist()) for each in ids]
     dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
     for part, rows in _read_fragments(out, committed_parts(out, len(ids)), ["clip_id"]):
@@ -468,10 +465,9 @@ def _read_clips(
     known: SampleCaptions,
     finder: judged.Finder,
 ) -> list[KeptClip]:
-    (ledger,) = read_fragments([ledger_path(dataset, part)], _COLUMNS)
+    (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
     barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
-    ledger = ledger.filter(pc.equal(ledger["outcome"], "kept"))
-    rows = [row for row in taken_down.without(ledger).to_pylist() if only is None or row["clip_id"] in only]
+    rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
     captions = captions_for(known, part, rows, caption)
     references = _references([row for row in rows if row["clip_id"] not in hidden])
     words = own_words(dataset, part, [row["clip_id"] for row in rows])

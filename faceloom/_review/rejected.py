@@ -13,7 +13,7 @@ from faceloom.curation._time.table import SCHEMA
 from faceloom.curation._time.words import label
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.shards._format.places import fragments
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.tracks import TAKEN_DOWN
 
 SHORTEST_S = 0.5
@@ -29,7 +29,7 @@ class Rejected:
             shown = (pc.field("outcome") != "kept") & (pc.field("t1_s") - pc.field("t0_s") >= SHORTEST_S)
             found.append(batch.filter(shown & ~pc.field("rule").isin([TAKEN_DOWN])))
         rows = pa.concat_tables(found).combine_chunks()
-        clips = dict(fragments(dataset, ["clip_id"]))
+        clips = dict(ClipTable(dataset).blocks(["clip_id"]))
         parts = np.repeat(list(clips), [len(each) for each in clips.values()]).astype(np.int32)
         ids = pa.chunked_array([each["clip_id"].combine_chunks() for each in clips.values()], pa.string())
         rows = rows.append_column("part", pa.array(parts).take(pc.index_in(rows["clip_id"], ids)))

@@ -14,10 +14,10 @@ from faceloom._review.people import People
 from faceloom.curation._time.words import label
 from faceloom.curation.exports._stills import list_stills
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.decisions import Decision
 from faceloom.shards._format.left_out import DROPPED, OTHER_PERSON
 from faceloom.shards._format.photos import PHOTO, are_photos
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.prompts import read_prompts
 from faceloom.shards._format.stills import (
     UNUSED,
@@ -95,8 +95,8 @@ class Stills:
         photos = self._table.filter(pc.field("time_s").is_null() & (pc.field("outcome") != UNUSED))
         tries = {row["lane_id"]: row for row in photos.to_pylist()}
         found = []
-        for part, rows in fragments(self._dataset, _OF_LEDGER):
-            for row in self._clips.replaced.without(rows.filter(are_photos(rows["source_key"]))).to_pylist():
+        for part, rows in ClipTable(self._dataset).blocks(_OF_LEDGER):
+            for row in rows.filter(are_photos(rows["source_key"])).to_pylist():
                 faces = sorted(lanes.get(row["clip_id"], ()), key=lambda lane: not lane["chosen"])
                 tried = [tries[lane["lane_id"]] for lane in faces if lane["lane_id"] in tries]
                 if row["rule"] != TAKEN_DOWN and all(each["outcome"] != "kept" for each in tried):

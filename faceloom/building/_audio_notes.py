@@ -7,10 +7,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.building._remembering import remember
-from faceloom.curation._batches import Fragments
 from faceloom.curation._music import LEAST_MUSIC, MEASURE, MUSIC_COLUMN
 from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.measures import find_measure
 
@@ -21,7 +21,7 @@ def audio_lines(dataset: Path) -> Iterator[str]:
     """The notes for the ledger of ``dataset``. Raises :class:`UserError` if it cannot be read."""
     unused: dict[str, str] = {}
     raised, most = 0, (0.0, "")
-    for batch in Fragments(dataset).batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
+    for batch in ClipTable(dataset).batches(["outcome", "source_key", "audio_unused", "audio_gain_db"]):
         if "audio_unused" not in batch.column_names:
             continue
         for row in batch.filter(pc.is_valid(batch["audio_unused"])).to_pylist():

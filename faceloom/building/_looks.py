@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import Fragments
 from faceloom.curation._framing.export_crop import ExportConfig
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 
 _NARROWEST, _WIDEST = 0.78, 1.3  # see bench.picture
 _MOST_SPREAD = 0.3
@@ -60,7 +60,7 @@ def uneven_lines(dataset: Path, export: ExportConfig) -> Iterator[str]:
 def _count(dataset: Path, column: str, matches: Callable[[np.ndarray], np.ndarray]) -> tuple[int, int, str]:
     """The samples whose ``column`` (NaN if null) ``matches``, all samples, and the source of the first match."""
     count, samples, example = 0, 0, ""
-    for batch in Fragments(dataset).batches(["outcome", "source_key", column]):
+    for batch in ClipTable(dataset).batches(["outcome", "source_key", column]):
         kept = batch.filter(pc.equal(batch["outcome"], "kept"))
         samples += len(kept)
         if column in kept.column_names and len(found := kept.filter(matches(np.asarray(kept[column], float)))):

@@ -16,10 +16,11 @@ from faceloom.curation.exports.plan import RECORD, ExportRecord, _lengths_in, re
 from faceloom.curation.exports.targets import Target, target_of
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.storage import file_names
 from faceloom.shards._selecting.selection import Selection
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 
 
 @dataclass(frozen=True)
@@ -160,5 +161,5 @@ def read_settings(dataset: Path) -> dict[str, Any] | None:
         return None
     tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
     # The record has no settings of the run, but the blocks so far show this one.
-    stores = bool(analysed_parts(dataset)) or not file_names(dataset / LEDGER_FOLDER)
+    stores = bool(analysed_parts(dataset)) or not ClipTable(dataset).parts
     return {**tree, "run": {"store_analysis": stores}}

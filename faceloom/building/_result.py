@@ -11,7 +11,6 @@ import pyarrow.compute as pc
 
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
-from faceloom.curation._batches import Fragments, read_current
 from faceloom.curation._blame import is_defect
 from faceloom.curation._time.account import Account, Cost, account_of
 from faceloom.curation._time.reading import stretch_batches
@@ -19,6 +18,7 @@ from faceloom.curation._time.words import clock, reason
 from faceloom.curation.config import recorded_config
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.notes import why_not_kept
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.photos import are_photos
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
@@ -82,7 +82,7 @@ class BuildResult:
     @property
     def ledger(self) -> pa.Table:
         """Outcome and statistics of every clip and further window, read from the dataset."""
-        return read_current(self.dataset)
+        return ClipTable(self.dataset).read()
 
 
 def describe_failure(result: BuildResult) -> str | None:
@@ -115,7 +115,7 @@ def _count_outcomes(root: Path) -> dict[str, Any]:
     """
     photos, examples = Counter[str](), dict[str, tuple[str, str]]()
     clips, failures = Counter[str](), dict[str, str]()
-    for batch in Fragments(root).batches(_COLUMNS):
+    for batch in ClipTable(root).batches(_COLUMNS):
         counts = pc.value_counts(manifest_rows(batch)["outcome"]).to_pylist()
         clips.update({each["values"]: each["counts"] for each in counts})
         of_photos = pc.and_(are_photos(batch["path"]), pc.not_equal(batch["outcome"], "kept"))

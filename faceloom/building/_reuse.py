@@ -9,10 +9,10 @@ from faceloom.building._recipe import Recipe
 from faceloom.curation._pieces import same_pieces
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._format.analysis import analysed_parts
@@ -24,7 +24,7 @@ from faceloom.shards._format.receipts import KeptOut, file_key, kept_out, read_r
 from faceloom.shards._format.relations import RELATIONS_NAME
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes
 from faceloom.shards._format.worse_copies import COPIES_NAME
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.layers import LAYERS_FOLDER
 from faceloom.shards.schema import ADDED_LAYERS
 from faceloom.storage.location import is_remote
@@ -92,7 +92,7 @@ class EarlierBuild:
         """
         taken_down = kept_out(self.dataset)
         missed = taken_down.keys - kept_out(self.new).keys
-        if missed and file_names(self.new / LEDGER_FOLDER):
+        if missed and ClipTable(self.new).parts:
             command = shlex.join(["faceloom", "takedown", str(self.dataset), str(self.new)])
             # A track is known by the id of its first sample, which another cut does not share.
             tracks = "; a track has another id there, so name it again with --track" if _closes(missed) else ""
@@ -110,7 +110,7 @@ class EarlierBuild:
         let_in = [clip for clip in clips if file_key(clip.path) in taken_down.keys and not stays_out(clip, taken_down)]
         if not let_in:
             return
-        ledger = read_ledger(self.dataset, ["dataset", "source_key"])
+        ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
         known = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
         for clip in let_in:
             if (clip.dataset, clip.source_key) not in known:

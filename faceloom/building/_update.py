@@ -27,10 +27,10 @@ from faceloom.runtime.cluster import connect
 from faceloom.runtime.failures import failure_lines
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.prompts import read_prompts
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._people.run import find_people
@@ -86,9 +86,9 @@ def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
     later = range(base.grown_from.get(checksum, base.manifest.blocks), base.manifest.blocks)
     return bool(Replaced(dataset, base).recut_parts) and any(
         base.revisions[number - 1].recut
-        for _, rows in fragments(dataset, ["revision"], later)
-        for column in rows.columns
-        for number in column.drop_null().unique().to_pylist()
+        for _, rows in ClipTable(dataset, later).blocks(["revision"])
+        if "revision" in rows.column_names
+        for number in rows["revision"].drop_null().unique().to_pylist()
     )
 
 

@@ -100,13 +100,13 @@ def status(
     as_json: AsJson = False,
 ) -> None:
     """Show a run's progress: whether a driver is running, what it is doing, and the outcomes of the clips."""
-    from faceloom.curation._batches import read_current
     from faceloom.curation.display import _time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
+    from faceloom.shards._contents.clips import ClipTable
 
     found = status_of(dataset)
     if as_json:
-        every = read_current(dataset, _CLIP).to_pylist() if clips else None
+        every = ClipTable(dataset).read(_CLIP).to_pylist() if clips else None
         print_json(found.as_json() | ({} if every is None else {"every_clip": every}))
         return
     console = text_console()
@@ -120,4 +120,4 @@ def status(
         if found.time.seconds:
             console.print(_time_table(found.time))
     if clips:
-        print_clips(read_current(dataset), console)
+        print_clips(ClipTable(dataset).read(), console)

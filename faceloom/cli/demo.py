@@ -53,7 +53,7 @@ def demo(
     from faceloom.curation.audit.inspect import inspect
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.demo import landmark_videos, outcome_lines
-    from faceloom.curation.ledger import read_ledger
+    from faceloom.shards._contents.clips import ClipTable
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
 
@@ -76,7 +76,7 @@ def demo(
     _train(dataset, run, [*_SHORT, f"data.face_tokens={encoder}", *of["train"]], None, console)
 
     console.print()
-    for line in outcome_lines(read_ledger(dataset).to_pylist()):
+    for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
         console.print(line, highlight=False, soft_wrap=True)
     console.print(f"\n{loss_line(run)}\n\nopen:", highlight=False, soft_wrap=True)
     shown = {

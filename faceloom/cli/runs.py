@@ -65,7 +65,6 @@ def curate(
     repair: Repair = False,
 ) -> None:
     """Decide every clip of a manifest, and write the kept ones as WebDataset shards with checksums."""
-    from faceloom.curation._batches import read_current
     from faceloom.curation._repair.run import repair_blocks
     from faceloom.curation._revisions import find_failed, plan_revision
     from faceloom.curation.config import CurationConfig, with_measures
@@ -78,6 +77,7 @@ def curate(
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
+    from faceloom.shards._contents.clips import ClipTable
     from faceloom.shards._repairing.damage import find_damaged
     from faceloom.weights.node_models import bring_to_node
 
@@ -126,7 +126,7 @@ def curate(
             log = log_file or logs.default_file(out, "curate")
             with logs.log_file(log, command="curate"), progress_display(console, "curating") as report:
                 Runner(prepared, sizes, report).run()
-        console.print(outcome_table(read_current(out, ["of_clip", "outcome", "rule", "error"])))
+        console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
         if small := _small_faces_note(out, prepared.config):
             console.print(f"note: {small}", highlight=False, soft_wrap=True)
 

@@ -89,3 +89,20 @@ def test_storage_has_no_import_cycle():
         }
         graph[".".join(file.relative_to(ROOT).with_suffix("").parts)] = modules
     assert "faceloom.storage.location" in TopologicalSorter(graph).static_order()  # raises for a cycle
+
+
+def test_few_modules_outside_shards_touch_the_ledger():
+    """The others ask ``SampleTable`` or ``ClipTable``, which know which rows count."""
+    doors = {"fragments", "ledger_fragments", "read_fragments", "read_ledger", "read_rows", "ledger_path"}
+    doors |= {"LEDGER", "LEDGER_FOLDER", "read_parts", "read_files", "read_checked"}
+    files = {file.resolve() for room in ("faceloom", *ROOMS) for file in (ROOT / room).rglob("*.py")}
+    users = {
+        file
+        for file in files
+        for node in ast.walk(ast.parse(file.read_text("utf-8")))
+        if isinstance(node, ast.ImportFrom)
+        and doors & {each.name for each in node.names}
+        and "_finding" not in file.parts  # its read_rows reads users' tables
+    }
+    outside = sorted(str(file.relative_to(ROOT)) for file in users if not file.is_relative_to(ROOT / "shards"))
+    assert 0 < len(outside) <= 15, " ".join(outside)

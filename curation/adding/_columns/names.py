@@ -4,11 +4,12 @@ import re
 import unicodedata
 from pathlib import Path
 
-from faceloom.curation.ledger import SCHEMA, read_fragments
+from faceloom.curation.ledger import SCHEMA
 from faceloom.shards import relations
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format import captions
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 
 def as_name(text: str) -> str:
@@ -18,8 +19,7 @@ def as_name(text: str) -> str:
 
 def taken_names(root: Path, base: DatasetRecord, own: str) -> dict[str, str]:
     """Each column of ``ledger``, with who has it. Those of ``measures/own`` do not count."""
-    first = read_fragments([ledger_path(root, part) for part in range(base.manifest.blocks)[:1]], None)
-    stored = [name for fragment in first for name in fragment.column_names]
+    stored = ClipTable(root, range(base.manifest.blocks)).list_columns()
     taken = dict.fromkeys([*SCHEMA.names, *stored, "part", *relations.COLUMNS, *captions.COLUMNS], "the ledger")
     for record in read_measures(root, but=own):
         taken |= {column.name: f"{MEASURES_FOLDER}/{record.name}" for column in record.columns}

@@ -18,12 +18,12 @@ from faceloom.curation.config import (
     own_measures,
     with_measures,
 )
-from faceloom.curation.ledger import read_ledger
 from faceloom.curation.measure._loading.own import Own
 from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import counting
+from faceloom.shards._contents.clips import ClipTable, joined
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.measures import (
     MEASURES_FOLDER,
@@ -117,8 +117,8 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
     differently.
     """
     base = DatasetRecord.load_complete(dataset)
-    if kept_out(dataset):
-        refuse_put_back(dataset, read_ledger(dataset, COLUMNS))
+    if base.shards and kept_out(dataset):
+        refuse_put_back(dataset, joined(ClipTable(dataset).samples(COLUMNS)))
     record = _record(own, config.measures[own.declaration.name], base)
     taken = taken_names(dataset, base, record.name)
     for column in record.columns:

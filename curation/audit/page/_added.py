@@ -13,9 +13,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation._batches import PART, ROW, rows_in
+from faceloom.curation._batches import rows_in
 from faceloom.curation.audit.page.histograms import _Counting
 from faceloom.curation.audit.page.packing import pack_columns
+from faceloom.shards._contents.clips import PART, ROW
 from faceloom.shards._format.measures import Column, MeasureRecord, read_measures, read_values, with_values
 from faceloom.shards._selecting.scratch_sql import Scratch
 from faceloom.shards._selecting.where import identifier

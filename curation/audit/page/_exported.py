@@ -7,12 +7,12 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation._batches import PART
 from faceloom.curation.audit.page._shown import Export
 from faceloom.curation.audit.page._sources import note_of
 from faceloom.curation.audit.page._stills import resize, small_jpeg
 from faceloom.curation.audit.page.previews import _CRF, _FPS, Preview, _fitting
 from faceloom.curation.footage.video import FrameReader, probe, sample_indices
+from faceloom.shards._contents.clips import PART
 from faceloom.shards.video import encode_video
 
 

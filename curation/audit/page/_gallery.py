@@ -11,9 +11,10 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.curation._batches import PART, ROW, rows_in
+from faceloom.curation._batches import rows_in
 from faceloom.curation.audit.page._fields import SampleFields
 from faceloom.curation.audit.page._stills import small_jpeg
+from faceloom.shards._contents.clips import PART, ROW
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError

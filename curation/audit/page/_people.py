@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import PART
 from faceloom.curation.audit.page._fields import SampleFields
+from faceloom.shards._contents.clips import PART
 from faceloom.shards._format.people_of_samples import has_people, people_batches
 from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.storage import map_parts

@@ -7,7 +7,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.curation._batches import ROW, joined, rows_in
+from faceloom.curation._batches import rows_in
 from faceloom.curation.audit.page._gallery import Gallery
 from faceloom.curation.audit.page.contents import (
     otherwise_decided,
@@ -27,6 +27,7 @@ from faceloom.curation.rules.redecide import (
     statistic_columns,
     statistics_of_rules,
 )
+from faceloom.shards._contents.clips import ROW, joined
 from faceloom.shards._format.ledger_columns import CUT
 
 _DATASETS_SHOWN = 40

@@ -9,7 +9,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import PART
+from faceloom.shards._contents.clips import PART
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.left_out import dropped_ids
 

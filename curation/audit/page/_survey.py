@@ -17,7 +17,6 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import ROW, Fragments
 from faceloom.curation._time.account import Account, account_of
 from faceloom.curation._time.reading import rows_and_stretches
 from faceloom.curation._time.sources import KEYS, SourceSurvey
@@ -43,6 +42,7 @@ from faceloom.curation.rules.redecide import (
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
 from faceloom.runtime._tasks import is_connected, map_tasks
+from faceloom.shards._contents.clips import ROW, ClipTable
 from faceloom.shards._format import receipts
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._selecting.running_composition import RunningComposition
@@ -111,10 +111,10 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
     receipts.refuse_lanes_put_back(asked.dataset)
     if on_cluster and is_connected() and asked.record.manifest.blocks >= _LEAST_BLOCKS_FOR_TASKS:
         return _survey_on_cluster(asked)
-    fragments, total = Fragments(asked.dataset), 0
+    clip_table, total = ClipTable(asked.dataset), 0
     with scratch_database() as scratch:
         decisions, makeup, time = _Decisions(asked, scratch), _Makeup(asked, scratch), _Time(asked)
-        for batch in fragments.batches(decisions.first_columns):
+        for batch in clip_table.batches(decisions.first_columns):
             decisions.survey(batch)
             time.survey(batch)
             total += len(batch)
@@ -122,7 +122,7 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
         decisions.choose()
 
         def counted() -> Iterator[pa.Table]:
-            for batch in fragments.batches():
+            for batch in clip_table.batches():
                 values = values_of(asked.dataset, [*decisions.measures, *makeup.measures], batch)
                 decisions.count(batch, values)
                 makeup.count(batch, values)
@@ -135,8 +135,8 @@ def survey(asked: Asked, stored: SampleFields, say: Callable[[str], None], *, on
 
 def _survey_on_cluster(asked: Asked) -> Survey:
     root = asked.dataset.absolute()
-    given = replace(asked, dataset=root), Fragments(root)
-    subjects: list[Callable[[Asked, Fragments], Any]] = [_read_decisions, _read_makeup, _read_time]
+    given = replace(asked, dataset=root), ClipTable(root)
+    subjects: list[Callable[[Asked, ClipTable], Any]] = [_read_decisions, _read_makeup, _read_time]
     decided, makeup, spent = map_tasks(lambda read: read(*given), subjects, "subject")
     # Commands name the dataset as the user does.
     decided.contents["added"]["dataset"] = shlex.quote(str(asked.dataset))
@@ -145,30 +145,30 @@ def _survey_on_cluster(asked: Asked) -> Survey:
     return Survey(decided, makeup, spent)
 
 
-def _read_decisions(asked: Asked, fragments: Fragments) -> Decided:
+def _read_decisions(asked: Asked, clip_table: ClipTable) -> Decided:
     with scratch_database() as scratch:
         decisions = _Decisions(asked, scratch)
-        for batch in fragments.batches(decisions.first_columns):
+        for batch in clip_table.batches(decisions.first_columns):
             decisions.survey(batch)
         decisions.choose()
-        for batch in fragments.batches():
+        for batch in clip_table.batches():
             decisions.count(batch, values_of(asked.dataset, decisions.measures, batch))
         return decisions.finish()
 
 
-def _read_makeup(asked: Asked, fragments: Fragments) -> dict[str, Any]:
+def _read_makeup(asked: Asked, clip_table: ClipTable) -> dict[str, Any]:
     with scratch_database() as scratch:
         makeup = _Makeup(asked, scratch)
-        for batch in fragments.batches(TRAIT_COLUMNS):
+        for batch in clip_table.batches(TRAIT_COLUMNS):
             makeup.count(batch, values_of(asked.dataset, makeup.measures, batch))
         return makeup.finish(SampleFields(asked.dataset))
 
 
-def _read_time(asked: Asked, fragments: Fragments) -> Spent:
+def _read_time(asked: Asked, clip_table: ClipTable) -> Spent:
     time = _Time(asked)
-    for batch in fragments.batches(KEYS):
+    for batch in clip_table.batches(KEYS):
         time.survey(batch)
-    return time.count(fragments.batches(SourceSample.COLUMNS))
+    return time.count(clip_table.batches(SourceSample.COLUMNS))
 
 
 class _Decisions:

@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._batches import PART, ROW, joined
 from faceloom.curation._pipeline import judged
 from faceloom.curation._time.account import Account
 from faceloom.curation._time.people import with_persons
@@ -32,6 +31,7 @@ from faceloom.curation.audit.page.strata import MOST_ROWS
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
+from faceloom.shards._contents.clips import PART, ROW, joined
 from faceloom.shards._format.photos import without_photos
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.tracks import TAKEN_DOWN

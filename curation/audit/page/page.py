@@ -12,7 +12,6 @@ from typing import Any
 
 import faceloom
 from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation._batches import PART
 from faceloom.curation._pipeline.judged import Finder
 from faceloom.curation._time.account import Account
 from faceloom.curation.audit.explain import source_text
@@ -36,14 +35,15 @@ from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.page.html import assemble, is_page
+from faceloom.shards._contents.clips import PART
+from faceloom.shards._format.commits import find_last_commit
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards._format.trigger import with_trigger
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord
-from faceloom.storage import transfers
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import refuse_foreign
 
@@ -56,7 +56,6 @@ _SCRIPTS = (
     *("opening.js", "thresholds.js", "page.js"),
 )
 _TEXT_SHOWN = 400  # characters
-_TIME_KEYS = ("LastModified", "last_modified", "mtime", "updated", "created")  # as the storages call it in a listing
 _CLIP = [each.name for each in fields(Clip)]
 
 
@@ -164,14 +163,7 @@ def render(contents: Mapping[str, Any]) -> bytes:
 
 def _written(dataset: Path) -> str:
     """When the newest ledger fragment was written, in UTC, to the minute."""
-    folder = dataset / LEDGER_FOLDER
-    if is_remote(folder):  # where each `stat` is a request
-        listed = [each for each in transfers.listing(folder) if each["name"].endswith(".parquet")]
-        listed.sort(key=lambda each: [each[key] for key in _TIME_KEYS if each.get(key)][:1])
-        paths = [folder / each["name"].rpartition("/")[2] for each in listed[-1:]]
-    else:
-        paths = list(folder.glob("part-*.parquet"))
-    newest = max((path.stat().st_mtime for path in paths), default=0.0)
+    newest = find_last_commit(dataset)
     return datetime.fromtimestamp(newest, UTC).strftime("%Y-%m-%d %H:%M")
 
 

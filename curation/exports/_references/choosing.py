@@ -23,9 +23,9 @@ from faceloom.curation.exports._references.origins import Candidate, Candidates,
 from faceloom.curation.exports._references.places import PEOPLE_COLUMNS, Numbers, Places, places_of
 from faceloom.curation.exports._references.samples import Chosen, is_chosen, kept_samples
 from faceloom.curation.exports.targets import Target
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.people import read_people
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.worse_copies import read_copies
 
 VIDEOS = 3
@@ -57,7 +57,9 @@ class Chooser:
         self._images = _Pool.of(places, self._usable & elsewhere, _looks(samples))
         speech_s = np.zeros(len(samples))
         heard = ["clip_id", *_SPEAKER_COLUMNS, *config.sound.statistics]
-        for part, ledger in fragments(dataset, heard, range(parts)) if "voice" in target.parts else ():
+        for part, ledger in (
+            enumerate(ClipTable(dataset, range(parts)).samples(heard)) if "voice" in target.parts else ()
+        ):
             clean = _clean_speech_s(dataset, part, ledger, config)
             speech_s[self._rows(part)] = [clean.get(sample, 0) for sample in tables[part]["clip_id"].to_pylist()]
         self._voices = _Pool.of(places, self._usable & (speech_s >= _LEAST_SPEAKING_S), speech_s)

@@ -8,9 +8,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation.ledger import read_fragments
-from faceloom.shards._format.receipts import COLUMNS, kept_out
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.receipts import kept_out
 
 Chosen = Sequence[Collection[str]] | None
 """The clips of each part that ``--where``, caps and ``--take`` leave; None for all."""
@@ -18,9 +17,7 @@ Chosen = Sequence[Collection[str]] | None
 
 def kept_samples(dataset: Path, parts: int, columns: pa.Schema) -> Iterator[pa.Table]:
     """For each part, these ``columns`` of the samples that were not taken down; null where the ledger lacks one."""
-    taken_down, names = kept_out(dataset), list(dict.fromkeys([*COLUMNS, "outcome", *columns.names]))
-    for ledger in read_fragments([ledger_path(dataset, part) for part in range(parts)], names):
-        rows = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
+    for rows in ClipTable(dataset, range(parts)).samples(columns.names, kept_out(dataset)):
         known = rows.column_names
         yield pa.table(
             [rows[name] if name in known else pa.nulls(len(rows)) for name in columns.names], columns.names

@@ -14,11 +14,11 @@ from faceloom.curation import ledger
 from faceloom.curation._cut.shared_tokens import Fields
 from faceloom.curation._writing import Captioning, Describe
 from faceloom.curation.captions._by_build import BY_BUILD
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import Tables
 from faceloom.shards._format.captions import Caption, StoredCaptions, by_clip
 from faceloom.shards._format.cuts import Row
 from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.prompts import read_prompts
 from faceloom.shards._format.replaced import read_replaced
 
@@ -32,7 +32,9 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], view: View) -> Captioni
     """For the writers of these ``pieces``. A clip that an undo brings back has its caption in an even earlier block."""
     parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
     keys, known = pa.array({row["source_key"] for row in pieces}), defaultdict(list)
-    for (_, rows), stored in zip(fragments(dataset, _COLUMNS, parts), StoredCaptions(dataset).read(parts), strict=True):
+    for rows, stored in zip(
+        ClipTable(dataset, parts).samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
+    ):
         captions = by_clip(stored)
         for row in rows.filter(pc.is_in(rows["source_key"], keys)).to_pylist():
             if caption := captions.get(row["clip_id"]):

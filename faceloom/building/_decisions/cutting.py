@@ -6,6 +6,8 @@ from contextlib import suppress
 from dataclasses import fields, replace
 from pathlib import Path
 
+import pyarrow as pa
+
 from faceloom.building._cataloguing import update_catalogue
 from faceloom.building._decisions.cut_captions import carry_captions
 from faceloom.building._hardware import Hardware
@@ -18,7 +20,6 @@ from faceloom.curation._pipeline.judged import COLUMNS, Finder
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._revisions import plan_revision
 from faceloom.curation.footage.video import VideoError
-from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import _prepare, pool_sizes
 from faceloom.curation.run import Runner
@@ -26,10 +27,10 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.cuts import Pieces, Row, list_cuts, read_cuts
 from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, read_decisions
 from faceloom.shards._format.measures import read_measures
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sources import Moves
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision
@@ -88,13 +89,9 @@ def make_cuts(dataset: Path, request: Request) -> list[str]:
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
     """Their rows, with today's paths."""
-    moves, names = Moves(dataset), dict.fromkeys([*_CLIP, *COLUMNS])
-    return [
-        names | row | {"part": part}
-        for part, rows in fragments(dataset, [*names], sorted(set(parts)))
-        for row in moves.follow(manifest_rows(rows)).to_pylist()
-        if row["clip_id"] in ids
-    ]
+    found = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP, *COLUMNS]))
+    pieces = [names | row for row in found.values() if not row.get("of_clip")]
+    return list(Moves(dataset).follow(pa.Table.from_pylist(pieces)).to_pylist())
 
 
 def _as_clip(row: Row) -> Clip:
@@ -130,7 +127,7 @@ def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request:
     new = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
     return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed when it was cut again ({row['message']}); run `build` with --retry-failed"
-        for _, table in fragments(dataset, ["source_key", "outcome", "message"], new)
+        for _, table in ClipTable(dataset, new).blocks(["source_key", "outcome", "message"])
         for row in table.to_pylist()
         if row["outcome"] == "failed"
     ]

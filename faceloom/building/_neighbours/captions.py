@@ -1,6 +1,6 @@
 """Gives the samples of a build the captions in the text files beside their videos, on every run.
 
-They are stored like those of ``faceloom captions``, and not in the manifest: what is decided there never changes.
+They are stored like those of ``faceloom captions``.
 """
 
 import json
@@ -20,13 +20,12 @@ from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.inputs._plain_text import decoded, one_line
 from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.captions import CAPTIONS, StoredCaptions, by_clip
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import PHOTO
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import COLUMNS, kept_out
-from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
@@ -57,13 +56,13 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
     done = Captioned()
     with writing(dataset, "build", "captions") as lease:
         record = DatasetRecord.load_complete(dataset)
-        parts, taken_down, replaced = range(record.manifest.blocks), kept_out(dataset), Replaced(dataset, record)
+        parts, taken_down, restored = range(record.manifest.blocks), kept_out(dataset), set(record.restored)
         catalogue_captions(dataset)
         questions = _ask(dataset, parts, files) if any(files.values()) else {}
         distinct = list(dict.fromkeys(questions.values()))
         answers = dict(zip(distinct, readings.answer(distinct), strict=True))
         readings.store()
-        ledgers = fragments(dataset, [*COLUMNS, "outcome", "rule", "labels"], parts)
+        ledgers = ClipTable(dataset, parts).blocks([*COLUMNS, "outcome", "rule", "labels"])
         for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
             photos = ledger.filter(pc.equal(ledger["rule"], PHOTO))
             for source, labels in zip(_sources(photos), photos["labels"].to_pylist(), strict=True):
@@ -72,7 +71,7 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
                 if source in files and not isinstance(answers.get(question), OSError):
                     done.of_photos[source] = of_table(labels) or caption
             if not questions and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
-                done.samples += pc.sum(pc.equal(replaced.without(ledger)["outcome"], "kept"), min_count=0).as_py()
+                done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
                 continue
             kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
             before = by_clip(stored)
@@ -80,6 +79,8 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
             for clip, source, labels in zip(
                 kept["clip_id"].to_pylist(), _sources(kept), kept["labels"].to_pylist(), strict=True
             ):
+                if clip in restored:  # the text file describes the video that has taken its place
+                    continue
                 path, seconds = question = questions.get(source, ("", 0.0))
                 caption = _take(path, answers[question], unused) if path else None
                 by_build = clip in before and before[clip].source.startswith(BY_BUILD)
@@ -94,7 +95,7 @@ def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unu
                         done.of_long_videos[path] = None
                 elif source in files and not (other or by_build) and not isinstance(answers.get(question), OSError):
                     now.pop(clip, None)
-            done.samples += len(current := replaced.without(kept)["clip_id"].to_pylist())
+            done.samples += len(current := kept["clip_id"].to_pylist())
             done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
             if now != before:
                 lease.check()
@@ -111,7 +112,7 @@ def _ask(dataset: Path, parts: Sequence[int], files: Mapping[Source, str | None]
     """For each photo and source with samples, its file or else its copy's, and up to which second the source is known."""
     found, seconds, sampled = dict(files), dict[Source, float](), set[Source]()
     columns = ["duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
-    for _, ledger in fragments(dataset, ["dataset", "source_key", *columns], parts):
+    for _, ledger in ClipTable(dataset, parts).blocks(["dataset", "source_key", *columns]):
         for source, copied, t0_s, lasts_s, outcome, rule in zip(
             _sources(ledger), *ledger.select(columns).to_pydict().values(), strict=True
         ):

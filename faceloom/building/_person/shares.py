@@ -10,13 +10,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.ledger import read_fragments
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.photos import PHOTO_S
-from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.tracks import track_of
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 _COLUMNS = ["clip_id", "of_clip", "track", "outcome", "stretches"]
 
@@ -40,16 +39,15 @@ class Shares:
 
 def shares_of(dataset: Path, people: pa.Table) -> Shares:
     """Count the complete ``dataset``. Raises :class:`UserError` if its ledger cannot be read."""
-    paths = [ledger_path(dataset, part) for part in range(DatasetRecord.load(dataset).manifest.blocks)]
-    replaced = read_replaced(dataset)
-    in_photos = replaced.without(people.filter(pc.equal(people["t1_s"], PHOTO_S)))
+    clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
+    in_photos = clips.replaced.without(people.filter(pc.equal(people["t1_s"], PHOTO_S)))
     shares = Shares(Counter(), Counter(), Counter(), {})
     for lane in in_photos.select(["person", "clip_id"]).to_pylist():
         shares.photos.setdefault(lane["person"], []).append(lane["clip_id"])
     people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
-    fragments = map(replaced.without, read_fragments(paths, _COLUMNS))
-    for first in range(0, len(paths), VOLUME_BLOCKS):
-        ledger = pa.concat_tables(islice(fragments, VOLUME_BLOCKS), promote_options="permissive").combine_chunks()
+    blocks = (rows for _, rows in clips.blocks(_COLUMNS))
+    for first in range(0, len(clips.parts), VOLUME_BLOCKS):
+        ledger = pa.concat_tables(islice(blocks, VOLUME_BLOCKS), promote_options="permissive").combine_chunks()
         lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
         kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
         owners = lanes["person"].take(pc.index_in(track_of(kept), lanes["track"]))

@@ -12,9 +12,8 @@ from faceloom.building._request import Request
 from faceloom.curation._pipeline.judged import COLUMNS, Finder, Judged
 from faceloom.curation.audit.page._sources import note_of, read_apart, unreadable
 from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.ledger import read_fragments
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.storage import write_atomic
-from faceloom.shards.dataset import ledger_path
 from faceloom.storage.overwriting import begins_with
 
 if TYPE_CHECKING:
@@ -60,8 +59,8 @@ def remove_sheet(request: Request) -> None:
 
 
 def _read_row(dataset: Path, candidate: "Candidate") -> dict[str, Any]:
-    (ledger,) = read_fragments([ledger_path(dataset, candidate.lane["part"])], [*COLUMNS])
-    return dict(next(row for row in ledger.to_pylist() if row["clip_id"] == candidate.lane["clip_id"]))
+    clip = candidate.lane["clip_id"]
+    return ClipTable(dataset, [candidate.lane["part"]]).find([clip], COLUMNS)[clip]
 
 
 def _face(asked: tuple[Judged, float, Sequence[float]]) -> np.ndarray | str:

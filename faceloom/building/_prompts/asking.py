@@ -15,14 +15,14 @@ from faceloom.curation.captions._by_build import BY_BUILD, MEASURED, UNANSWERED,
 from faceloom.curation.captions._captioning import Answer, Failures, kept_samples
 from faceloom.curation.captions.sources import Sample, _Shown
 from faceloom.curation.captions.store import Caption, read_captions, write_captions
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.inputs._plain_text import one_line
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.captions import StoredCaptions, by_clip
 from faceloom.shards._format.left_out import unwanted
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.dataset import DatasetRecord
 
 logger = getLogger("faceloom.curation.captions.run")
 
@@ -104,8 +104,7 @@ class Asking:
 
     def _show(self, part: int, samples: list[Sample], finder: Finder) -> Iterator[Sample]:
         """The undamaged ``samples``, as the trainer gets them. They come file by file, so that each is fetched once."""
-        (ledger,) = read_fragments([ledger_path(self._root, part)], list(COLUMNS))
-        rows = {row["clip_id"]: row for row in ledger.to_pylist()}
+        rows = ClipTable(self._root, [part]).find((sample.clip_id for sample in samples), COLUMNS)
         sources = finder.find([rows[sample.clip_id] for sample in samples], [part] * len(samples))
         found = zip(samples, sources, describe(self._root, part, samples, self._view), strict=True)
         for sample, source, each in sorted(found, key=lambda one: one[1].clip.path):

@@ -14,10 +14,9 @@ from faceloom.curation._audio.said import Transcript
 from faceloom.curation.captions.measured import FIELDS
 from faceloom.curation.captions.sources import Sample
 from faceloom.curation.exports._words import transcripts
-from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import Tables
-from faceloom.shards.dataset import ledger_path
 
 _AT_ONCE = 16
 """Samples that are read side by side, since remote storage answers slowly."""
@@ -41,7 +40,7 @@ def describe(root: Path, part: int, samples: Sequence[Sample], view: View) -> It
     """One result for each of these ``samples``: the error if it is damaged."""
     if not samples:
         return
-    (ledger,) = read_fragments([ledger_path(root, part)], ["clip_id", "of_clip"])
+    (ledger,) = ClipTable(root, [part]).samples(["of_clip"])
     clips = {row["clip_id"]: row.get("of_clip") or row["clip_id"] for row in ledger.to_pylist()}
     analysis = open_analysis(root, part)
     try:

@@ -13,8 +13,8 @@ from faceloom.curation.captions._by_build import BY_BUILD, GIVEN, MEASURED, UNAN
 from faceloom.curation.captions._captioning import clean_captions, kept_samples
 from faceloom.curation.captions._replies import MAY_REFUSE, clean_stored
 from faceloom.curation.captions.store import Caption, read_captions
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.captions import NO_CAPTIONS, StoredCaptions, by_clip
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import KeptOut
 
 _OF_COMMAND = "measured"
@@ -56,9 +56,9 @@ def stand_ins(
 
 def find_unsettled(root: Path, parts: Sequence[int], given: str | None) -> Iterator[int]:
     """The parts whose captions :func:`stand_ins` may change, unless it is to redescribe or forget. Reads no sample."""
-    ledgers = fragments(root, ["clip_id", "outcome", "labels"], parts)
-    for (part, ledger), stored in zip(ledgers, StoredCaptions(root).read(parts), strict=True):
-        kept, captions = ledger.filter(pc.equal(ledger["outcome"], "kept")), NO_CAPTIONS if stored is None else stored
+    samples = ClipTable(root, parts).samples(["labels"])
+    for part, kept, stored in zip(parts, samples, StoredCaptions(root).read(parts), strict=True):
+        captions = NO_CAPTIONS if stored is None else stored
         if not _is_settled(kept, captions.take(pc.index_in(kept["clip_id"], captions["clip_id"])), given):
             yield part
 

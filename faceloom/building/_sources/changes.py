@@ -1,6 +1,5 @@
 """Finds the sources whose files are no longer the files that were judged."""
 
-from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
@@ -9,8 +8,7 @@ import pyarrow.compute as pc
 
 from faceloom.building._sources.contents import Contents
 from faceloom.building._sources.tables import Flags, among, flags, hash_originals, parse_sizes, strip_audio
-from faceloom.shards.dataset import ledger_path
-from faceloom.storage.location import is_remote
+from faceloom.shards._format.commits import is_newer_than_block
 
 
 def find_changed(
@@ -32,7 +30,7 @@ def find_changed(
     never_read = ~has_checksum & flags(judged["failed"])
     older = never_read & is_there & ~was_seen
     files = zip(listed["path"].filter(older).to_pylist(), judged["part"].filter(older).to_pylist(), strict=True)
-    never_read[older] = [_is_newer(path, ledger_path(dataset, part)) for path, part in files]
+    never_read[older] = [is_newer_than_block(path, dataset, part) for path, part in files]
     changed = (suspect & (resized | never_read | (interrupted & ~has_checksum))) | (is_there & flags(judged["stale"]))
 
     to_read, unread = suspect & has_checksum & ~changed, np.zeros(len(listed), bool)
@@ -46,13 +44,6 @@ def find_changed(
     unread[to_read] = flags(now.is_null())
     # A duplicate was rejected unseen, for the sake of an original that is gone now.
     return changed | (is_there & among(hash_originals(judged), listed["source"].filter(changed))), unread
-
-
-def _is_newer(path: str, fragment: Path) -> bool:
-    """False unless both are local. Downloaders set a file's date back, so its ctime counts."""
-    with suppress(OSError):
-        return not is_remote(fragment) and Path(path).stat().st_ctime_ns > fragment.stat().st_mtime_ns
-    return False
 
 
 def _has_audio(checksums: pa.Array | pa.ChunkedArray) -> Flags:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -25,10 +24,10 @@ from faceloom.fingerprint import fingerprint
 from faceloom.host._defects import identify_installation
 from faceloom.host._plural import counted
 from faceloom.runtime._runner import unwritable
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import are_photos
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.stills import (
     SCHEMA,
@@ -243,9 +242,8 @@ class _Update:
         if not len(lanes):
             return {}
         clips = dict(zip(lanes["lane_id"].to_pylist(), lanes["clip_id"].to_pylist(), strict=True))
-        needed, rows = set(clips.values()), list[dict[str, Any]]()
-        for part, ledger in fragments(self._dataset, list(COLUMNS), sorted(lanes["part"].unique().to_pylist())):
-            rows += (row | {"part": part} for row in ledger.to_pylist() if row["clip_id"] in needed)
+        table = ClipTable(self._dataset, sorted(lanes["part"].unique().to_pylist()))
+        rows = list(table.find(clips.values(), COLUMNS).values())
         found = Finder(self._dataset).find(rows, [row["part"] for row in rows])
         sources = {row["clip_id"]: source for row, source in zip(rows, found, strict=True)}
         return {lane: sources[clip] for lane, clip in clips.items()}

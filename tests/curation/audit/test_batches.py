@@ -14,13 +14,13 @@ import pyarrow.parquet as pq
 import pytest
 from ray import cloudpickle
 
-from faceloom.curation._batches import Fragments
 from faceloom.curation.audit.page.histograms import _Counting
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.audit.what_if import what_if, what_if_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.measures import read_measures, read_values
 from faceloom.shards._selecting.composition import composition
 from faceloom.shards._selecting.scratch_sql import scratch_database
@@ -37,7 +37,7 @@ LEDGER = as_built(600, clips_per_source=4)
 @pytest.fixture(autouse=True)
 def small(monkeypatch):
     """Every fragment is a batch, and little fits into the page."""
-    monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
     monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 150)
     monkeypatch.setattr("faceloom.curation._time.sources._SPOOLED_BYTES", 1)
     monkeypatch.setattr("faceloom.shards._selecting.scratch_sql._ROWS", 7)
@@ -132,7 +132,7 @@ def test_what_one_batch_shows_holds_for_the_rows_of_all():
 
 
 def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 100)  # still less than a fragment
+    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 100)  # still less than a fragment
     first, second = in_fragments(LEDGER, 300)
     root = write_fragments(tmp_path, [first.drop_columns(["leap_marks", "sharpness", "stretches"]), second], {})
     changed = CurationConfig(continuity={"min_sudden_ratio": 9})
@@ -182,7 +182,7 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     made_of = composition(read_traits(root, DatasetRecord.load(root)), 8)
     assert page["composition"] == json.loads(json.dumps(made_of), parse_float=lambda text: round(float(text), 4))
 
-    monkeypatch.setattr("faceloom.curation._batches.BATCH_ROWS", 600)
+    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 600)
     assert contents(root, frames_of=named) == page
 
 
@@ -219,7 +219,7 @@ def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
 
 
 def test_a_fragment_that_changes_between_two_readings_is_named_and_a_new_one_is_left_out(tmp_path):
-    fragments = Fragments(write_fragments(tmp_path, in_fragments(LEDGER, 300), {}))
+    fragments = ClipTable(write_fragments(tmp_path, in_fragments(LEDGER, 300), {}))
     pq.write_table(LEDGER, ledger_path(tmp_path, 2))
     assert sum(map(len, fragments.batches(["outcome"]))) == 600
     pq.write_table(LEDGER.slice(0, 9), ledger_path(tmp_path, 1))

@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.curation._batches import PART, ROW
 from faceloom.curation.audit.page._gallery import Gallery
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import _declared
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.table import RULES
+from faceloom.shards._contents.clips import PART, ROW
 from tests import videos
 from tests.browser import visiting
 from tests.curation.audit.page.test_page import HOSTILE, YAW, settle

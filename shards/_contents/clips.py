@@ -1,0 +1,88 @@
+"""The rows of the ledger that count, rejected and failed clips too. It reads none of the files beside the ledger."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards._format.places import committed_parts, fragments
+from faceloom.shards._format.receipts import COLUMNS, KeptOut
+from faceloom.shards._format.replaced import Replaced, read_replaced
+
+BATCH_ROWS = 16_384
+_BATCH_BLOCKS = 512  # each column of each takes memory, however few rows it has
+ROW, PART = "#row", "#part"
+"""Columns that a batch gets: the position of a row among the rows of all batches, and its block."""
+
+
+class ClipTable:
+    """The clips in these ``parts`` of the dataset ``root``, or in all that are committed now.
+
+    A table lacks the columns that the version which wrote it did not know. Everything raises :class:`UserError` for damage.
+    """
+
+    def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
+        self.root, self.parts = root, committed_parts(root) if parts is None else list(parts)
+        self._sizes: dict[int, int] = {}
+
+    @cached_property
+    def replaced(self) -> Replaced:
+        """The rows that do not count."""
+        return read_replaced(self.root)
+
+    def blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
+        """Each part with its current rows. It is an error if their number has changed since an earlier call."""
+        names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
+        for part, stored in fragments(self.root, names, self.parts):
+            if self._sizes.setdefault(part, len(stored)) != len(stored):
+                raise UserError(f"{self.root} changed while it was being read; run the command again")
+            yield part, self.replaced.without(stored)
+
+    def batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
+        """Whole :meth:`blocks`, a few thousand rows at a time. Every call gives the same batches, and none is empty."""
+        held: dict[int, pa.Table] = {}
+        start = rows = 0
+        for part, block in self.blocks(columns):
+            held[part] = block
+            rows += len(block)
+            if rows and (rows >= BATCH_ROWS or len(held) >= _BATCH_BLOCKS or part == self.parts[-1]):
+                batch = joined(held.values()).append_column(ROW, [np.arange(start, start + rows)])
+                batch = batch.append_column(PART, [np.repeat(list(held), [len(each) for each in held.values()])])
+                held, start, rows = {}, start + rows, 0
+                yield batch
+
+    def read(self, columns: Sequence[str] | None = None) -> pa.Table:
+        """All :meth:`blocks` in one table, with ``clip_id``."""
+        names = None if columns is None else ["clip_id", *columns]
+        nothing = pa.schema(dict.fromkeys(names or ["clip_id", "outcome"], pa.string())).empty_table()
+        return pa.concat_tables([rows for _, rows in self.blocks(names)] or [nothing], promote_options="default")
+
+    def samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
+        """For each part, the rows of the samples in its tar, replaced or not. A backup may hold what was ``taken_down``."""
+        names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
+        for _, rows in fragments(self.root, names, self.parts):
+            kept = rows.filter(pc.equal(rows["outcome"], "kept"))
+            yield taken_down.without(kept) if taken_down else kept
+
+    def find(self, ids: Iterable[str], columns: Iterable[str] = ()) -> dict[str, dict[str, Any]]:
+        """The rows that have these ``ids``, replaced or not, with their ``part``."""
+        asked, names = set(ids), list(dict.fromkeys(["clip_id", *columns]))
+        return {
+            row["clip_id"]: row | {"part": part}
+            for part, rows in fragments(self.root, names, self.parts if asked else ())
+            for row in rows.filter(np.array([each in asked for each in rows["clip_id"].to_pylist()], bool)).to_pylist()
+        }
+
+    def list_columns(self) -> list[str]:
+        """The columns of the last block."""
+        return [name for _, rows in fragments(self.root, None, self.parts[-1:]) for name in rows.column_names]
+
+
+def joined(tables: Iterable[pa.Table]) -> pa.Table:
+    """One table of rows of a ledger. A column that only a later version writes is null in the other rows."""
+    return pa.concat_tables(tables, promote_options="permissive").combine_chunks()
