@@ -695,6 +695,7 @@ def _records_of(out: Path) -> tuple[bool, DatasetRecord | None]:
 
 def _continued(before: DatasetRecord, now: DatasetRecord, added: Additions | None) -> DatasetRecord:
     """The record ``now`` as that of a run which goes on with the dataset of ``before``, and adds clips to it."""
+    now = now.model_copy(update={"unlisted": before.unlisted, "restored": before.restored})
     if added is None:
         return now.model_copy(update={"complete": before.complete})
     manifest = added.summary(now.manifest.block_clips)

@@ -123,10 +123,14 @@ class Status:
             lines.append(f"photos: {', '.join(told)}")
         if self._table and (note := self._table.training_note()):
             lines.append(note)
+        if self.record.history:
+            lines.append(f"id: {self.record._id}")
         for number, change in [*enumerate(self.record.history, 1)][-_LAST_CHANGES:]:
-            samples = f"{counted(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
-            replaced = f", {counted(change.replaced, 'row')} replaced" if change.replaced else ""
-            lines.append(f"change {number}: {change.cause}, {samples}{replaced}")
+            samples = f", {counted(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
+            rows = f", {counted(abs(change.replaced), 'row')} {'restored' if change.replaced < 0 else 'replaced'}"
+            lines.append(
+                f"change {number}: {change.cause}{samples * bool(change.samples)}{rows * bool(change.replaced)}"
+            )
         for driver in self.drivers:
             lines += _driver(driver)
         return lines

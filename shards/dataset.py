@@ -120,7 +120,7 @@ class _Revision(Record):
     """Whether only the cuts of reviewers have changed, and not the footage."""
 
 
-_Cause = Literal["growth", "revision", "cut", "takedown", "repair"]
+_Cause = Literal["growth", "revision", "cut", "takedown", "repair", "labels", "rows"]
 
 
 class _Change(Record):
@@ -155,15 +155,37 @@ class DatasetRecord(SealedRecord):
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
     """What was decided again, oldest first."""
+    unlisted: _Revision | None = Field(None, exclude_if=lambda unlisted: unlisted is None)
+    """The rows that their list of clips no longer has. They count as replaced until they are listed again."""
+    restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
+    """The ids of replaced rows that count again."""
     history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
     """The changes since the dataset was first complete, oldest first. Released versions recorded none."""
+
+    @property
+    def _id(self) -> str:
+        """The start of the checksum that the dataset had when it was first complete. It lasts through all changes."""
+        return (self.continues[0] if self.continues else self.checksum)[:16]
+
+    @property
+    def _replacements(self) -> list[_Revision]:
+        """What does not count: the revisions without the ``restored`` rows, and last the ``unlisted`` rows."""
+        back = set(self.restored)
+        staying = (
+            each.model_copy(update={"replaced": tuple(row for row in each.replaced if row not in back)})
+            if back
+            else each
+            for each in self.revisions
+        )
+        return [*staying, *filter(None, [self.unlisted])]
 
     def _succeeding(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
         """The same record with the history of ``before``, and with the change since."""
         if not before.complete:
             return self
         samples = sum(file.samples for file in self.shards) - sum(file.samples for file in before.shards)
-        replaced = sum(len(each.replaced) for each in self.revisions[len(before.revisions) :])
+        now, was = ({row for each in record._replacements for row in each.replaced} for record in (self, before))
+        replaced = 0 if cause == "takedown" else len(now) - len(was)
         change = _Change(cause=cause, samples=samples, replaced=replaced)
         return self.model_copy(update={"history": (*before.history, change)})
 

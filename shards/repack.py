@@ -29,12 +29,11 @@ from faceloom.shards._format.card import update_card
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.left_out import describe_barred
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.sample_places import EXTRACTS
 from faceloom.shards._format.storage import make_folder
 from faceloom.shards._format.stored_layer import StoredLayer
 from faceloom.shards._format.tracks import track_of
@@ -155,6 +154,8 @@ def repack(
                 "licences": _licences(record, loaded[0], parts),
                 "manifest": manifest,
                 "revisions": (),
+                "unlisted": None,
+                "restored": (),
             }
             new, copied = unfinished[path], [(layer, parts) for layer in loaded]
             new.record = _write(table, new.folder, record.model_copy(update=update), copied)
@@ -328,8 +329,9 @@ def _write(
     """
     make_folder(out)
     (base, base_parts), *others = layers
-    labels = _read_labels(table, base, base_parts, IN_META if record._has_labels else COLUMNS)
-    listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=record._has_labels)
+    labels = _read_labels(table, base, base_parts, [*(IN_META if record._has_labels else COLUMNS), *table.corrected])
+    in_meta = record._has_labels or bool(table.corrected)
+    listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
     written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": ()})
     for layer, parts in others:
         assert isinstance(layer.record, LayerRecord)
@@ -340,7 +342,7 @@ def _write(
         if callable(kind.repack):
             kind.repack(made)
     take_inventory(out)
-    Catalogue(out, written).update([LEDGER, PLACES, CAPTIONS])
+    Catalogue(out, written).update([*EXTRACTS, CAPTIONS])
     update_card(out, written)
     return written
 

@@ -20,8 +20,9 @@ from faceloom.curation.manifest.clips import _IDENTITY, Clip, _make_id
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import AnalysisError, BlockAnalysis, Tables, analysed_parts
 from faceloom.shards._format.decisions import Decision
-from faceloom.shards._format.storage import file_names, read_bytes
-from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards._format.places import committed_parts
+from faceloom.shards._format.storage import read_bytes
+from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import DamageError, LayerIndex, read_field, read_index
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import location
@@ -60,8 +61,7 @@ class Earlier:
     @classmethod
     def of(cls, dataset: Path) -> "Earlier":
         """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
-        fragments = file_names(dataset / LEDGER_FOLDER)
-        parts = [part for part in analysed_parts(dataset) if ledger_path(dataset, part).name in fragments]
+        parts = sorted(set(analysed_parts(dataset)).intersection(committed_parts(dataset)))
         record, by_part, revised = DatasetRecord.load(dataset), [], {}
         columns = ["clip_id", "of_clip", *(_IDENTITY if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):

@@ -77,7 +77,7 @@ def find_blocks(
     """
     record, moves, taken_down = DatasetRecord.load(root), Moves(root), kept_out(root)
     elsewhere, old = IdIndex(list_other_ids(root, parts)), list_replaced(record.in_work(root).revisions)
-    replaced, blocks = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()), {}
+    replaced, blocks = frozenset(old.filter(elsewhere.find(old).is_null()).to_pylist()) - {*record.restored}, {}
     for part in parts:
         remains = read_remains(root, record, part)
         rows = [] if remains.rows is None else moves.follow(manifest_rows(remains.rows)).to_pylist()

@@ -1,7 +1,6 @@
 """``export.json``: the options of an export, and the state of the dataset that it follows."""
 
 import hashlib
-from collections.abc import Iterator
 from dataclasses import replace
 
 from pydantic import Field
@@ -52,20 +51,29 @@ class ExportRecord(SealedRecord):
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
     """So many digits at the start of a clip's id name the subfolder of its files."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
-    """How many receipts a remote export has followed. Only a new one is worth a listing of all its files."""
-    shards: str | None = Field(None, exclude_if=lambda shards: shards is None)
-    """A hash of the dataset's tars. They stay the same if its record is lost and made again."""
+    """How many receipts it has followed. In a remote export, only a new one is worth a listing of all files."""
+    dataset_id: str | None = Field(None, exclude_if=lambda name: name is None)
+    shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
+    """A hash for each of the dataset's tars. They stay the same if its record is lost and made again."""
 
     def _is_of(self, base: DatasetRecord) -> bool:
-        """Whether this export was made of the dataset ``base``, as it is or as it was."""
-        return self.dataset in (base.checksum, *base.continues) or (self.shards or "") in _hash_shards(base)
+        """Whether this export was made of the dataset ``base``: as it is, as it was, or before a backup was restored."""
+        if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base._id:
+            return True
+        return bool(self.shards) and not self._find_stale(base)
+
+    def _find_stale(self, base: DatasetRecord) -> list[int]:
+        """The parts that were made in another history of the dataset, from blocks that it does not have."""
+        if self.dataset in (base.checksum, *base.continues):
+            return []
+        now = dict(enumerate(_hash_shards(base)))
+        return [part for part, then in enumerate(self.shards) if then != now.get(part)]
 
     def _following(self, base: DatasetRecord) -> "ExportRecord":
         """The record for the present state of its dataset."""
         if self.dataset == base.checksum:
             return self
-        hashes = [*_hash_shards(base)]
-        return self.model_copy(update={"dataset": base.checksum, "shards": hashes[-1] if hashes else None})
+        return self.model_copy(update={"dataset": base.checksum, "dataset_id": base._id, "shards": _hash_shards(base)})
 
     @property
     def _gets_stills(self) -> bool:
@@ -94,9 +102,7 @@ def read_record(out: AnyPath) -> ExportRecord:
     return ExportRecord.from_bytes(read_bytes(out / RECORD), out / RECORD, f"delete {out} and export again")
 
 
-def _hash_shards(base: DatasetRecord) -> Iterator[str]:
-    """A hash of the settings and the first block, of the first two blocks, and so on."""
-    digest = hashlib.sha256(base.config_fingerprint.encode())
-    for file in base.shards:
-        digest.update(file.sha256.encode())
-        yield digest.hexdigest()
+def _hash_shards(base: DatasetRecord) -> tuple[str, ...]:
+    return tuple(
+        hashlib.sha256(f"{base.config_fingerprint}{file.sha256}".encode()).hexdigest()[:12] for file in base.shards
+    )

@@ -1,9 +1,9 @@
-"""Carries the text files that the user has edited across a reviewer's cut, which renames all clips of its piece.
+"""A reviewer's cut gives all samples of its piece new ids. The unchanged clips keep their files, under their old ids.
 
-They wait among the copies of edited files until the new clips are there. A copy that no clip takes stays.
+The edited text of another clip waits among the copies of edited files until its successor is there. Else the copy stays.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -12,19 +12,32 @@ import pyarrow.compute as pc
 
 from faceloom.curation.exports._edits import COPIES, is_edited, keep_edited_texts
 from faceloom.curation.exports._storage import find_files
-from faceloom.curation.exports.outcomes import _read_fragments
+from faceloom.curation.exports.outcomes import _read_fragments, committed_parts
 from faceloom.curation.exports.targets import Target
+from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.places import Places, place_of
 from faceloom.shards._format.replaced import Replaced, list_recut, read_replaced
 from faceloom.shards._format.sample_places import read_places
 from faceloom.shards._format.storage import move_file
 
 
-def keep_recut_texts(replaced: Replaced, out: Path, target: Target, parts: Iterable[int]) -> list[Path]:
-    """Copy the edited texts of the clips that a cut is about to take out of ``out``. Returns the copies."""
-    if not (affected := replaced.recut_parts.intersection(parts)):
+def find_exported_twins(dataset: Path, out: Path) -> dict[str, dict[str, Any]]:
+    """For each sample that ``out`` has under an earlier id, that ``clip_id``, its ``part``, and the sample's ``own_part``."""
+    if not (twins := find_twins(dataset, replaced := read_replaced(dataset))):
+        return {}
+    parts = replaced.recut_parts.intersection(committed_parts(out, max(replaced.recut_parts) + 1))
+    exported = {row["clip_id"] for row in _read_exported(out, parts, replaced.recut_ids)}
+    return {new["clip_id"]: old | {"own_part": new["part"]} for old, new in twins if old["clip_id"] in exported}
+
+
+def keep_recut_texts(
+    replaced: Replaced, out: Path, target: Target, changing: Mapping[int, Iterable[str]]
+) -> list[Path]:
+    """Copy the edited texts of the recut clips among the ``changing`` ones, which are by part. Returns the copies."""
+    if not (affected := replaced.recut_parts.intersection(changing)):
         return []
-    rows = _read_exported(out, affected, replaced.recut_ids)
+    ids = pa.array([clip for part in affected for clip in changing[part]], pa.string())
+    rows = _read_exported(out, affected, ids.filter(pc.is_in(ids, replaced.recut_ids)))
     return keep_edited_texts(out, target, {row["clip_id"]: row["caption"] for row in rows})
 
 

@@ -23,6 +23,8 @@ class State(StrEnum):
     """A worse copy, or a person who was not chosen."""
     UNFIT = "unfit"
     """The trainer cannot use it."""
+    TWIN = "twin"
+    """It is in the export under the id that it had before a reviewer cut another clip of its piece."""
     WAITING = "waiting"
 
 

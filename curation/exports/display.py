@@ -16,7 +16,7 @@ from faceloom.curation.exports._audio_notes import audio_notes
 from faceloom.curation.exports._frames import in_words
 from faceloom.curation.exports._readme import README
 from faceloom.curation.exports._references.origins import Kind, Place, place_lines, places_in
-from faceloom.curation.exports._states import is_refused
+from faceloom.curation.exports._states import State, is_refused
 from faceloom.curation.exports._storage import as_trainer_sees
 from faceloom.curation.exports._words import quotes_chinese, tells_speech
 from faceloom.curation.exports.outcomes import fragment_path
@@ -40,7 +40,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     places: Counter[tuple[Kind, Place]] = Counter()
     failed: list[dict[str, str]] = []
     with_words = in_chinese = 0
-    for table in outcomes:
+    for stored in outcomes:
+        table = stored.filter(pc.not_equal(stored["stage"].fill_null(""), State.TWIN))
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
         rows = table.filter(pc.equal(table["outcome"], "exported"))

@@ -25,7 +25,7 @@ from faceloom.curation.exports.targets import Target, _Listed, _write_lists
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._format.storage import parquet_source, part_numbers, write_table
+from faceloom.shards._format.storage import parquet_source, part_numbers, remove_files, write_table
 from faceloom.shards.dataset import part_name
 from faceloom.storage.location import AnyPath, is_remote, location
 
@@ -132,6 +132,10 @@ def write_fragment(
 
 def _store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
     write_table(fragment_path(out, part), fragment)
+
+
+def _remove_fragments(out: Path, parts: Iterable[int]) -> None:
+    remove_files([fragment_path(out, part) for part in parts])
 
 
 def _store_record(out: Path, record: ExportRecord) -> None:

@@ -58,7 +58,7 @@ from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 
 _FIELDS = ("meta.json", "landmarks.u16.npy")
 _COLUMNS = [*dict.fromkeys([*COLUMNS, *judged.COLUMNS, "labels", CUT])]
@@ -256,7 +256,9 @@ def _planned(
             follow_takedowns(dataset, out)
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
         chosen, choice = _choose(dataset, base, out, record, config)
-        changes = plan_changes(dataset, out, record, "all", chosen)
+        changes = plan_changes(
+            dataset, out, record, "all", chosen, () if is_new else read_record(out)._find_stale(base)
+        )
         samples = {file.part: file.samples for file in base.shards if file.layer == BASE_LAYER}
         if chosen is not None:
             samples = dict(enumerate(map(len, chosen)))
@@ -326,9 +328,10 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
 
 def _follow(dataset: Path, out: Path, scope: Scope) -> Followed:
     """Update ``out``, whose lease the caller holds, as far as that takes no cutting."""
-    changes = plan_changes(dataset, out, record := read_record(out), scope)
+    record = read_record(out)
+    changes = plan_changes(dataset, out, record, scope, None, record._find_stale(DatasetRecord.load(dataset)))
     if scope == "takedowns":
-        takedowns = len(read_receipts(dataset)) if is_remote(out) else 0
+        takedowns = max(record.takedowns, len(read_receipts(dataset)))
         record = record._following(changes.base).model_copy(update={"takedowns": takedowns})
     return apply_changes(dataset, out, record, changes)
 
@@ -403,11 +406,17 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             f"{out} was exported from another state of the dataset, and {since[0]}; delete {out}, which may still hold them, "
             "and export again"
         )
+    if before.takedowns and before._find_stale(base) and before.takedowns > len(read_receipts(dataset)):
+        raise UserError(
+            f"{out} has followed a takedown that {dataset} does not know, as if that were an older backup; take the same "
+            "down from it again, or choose another --out"
+        )
     before = before.model_copy(update={"caption": record.caption})  # the prompts follow
     if before.dataset != base.checksum and before._is_of(base):
         before = before._following(base).model_copy(update={"complete": False})
     own = {
-        name: getattr(record, name) for name in ("skeleton", "references", "subfolder_digits", "takedowns", "shards")
+        name: getattr(record, name)
+        for name in ("skeleton", "references", "subfolder_digits", "takedowns", "shards", "dataset_id")
     }
     if before.model_copy(update={"complete": False, **own}) != record:
         sizes = ", ".join(f"{w}×{h}" for w, h in before.crops.sizes) if before.crops else "720×480"

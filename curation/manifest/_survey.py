@@ -25,6 +25,8 @@ from faceloom.storage.location import _is_url, location
 from faceloom.storage.transfers import _walk, listing
 
 if TYPE_CHECKING:
+    import pyarrow as pa
+
     from faceloom.curation.manifest._finding.contents import Contents
 
 Stamp = tuple[int, int]
@@ -65,6 +67,11 @@ class Survey:
         """Whether photos are sources, too."""
         self.may_hold_more = False
         """Whether ``listing.all_shapes`` might have found more."""
+        self.wants_absent = dataset is not None
+        self.absent: list[pa.RecordBatch] = []
+        """If they are wanted: the clips of a list whose files are missing, as rows of a manifest."""
+        self.has_unread_rows = False
+        """Whether a list has lost other rows."""
         self.contents: dict[object, Contents] = {}
         self.playlists: dict[str, Stamp] = {}
         self.problems: dict[str, dict[str, str]] = {}

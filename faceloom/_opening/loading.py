@@ -78,7 +78,10 @@ class _LabelledDataset(ShardedDataset):
 
         @lru_cache(maxsize=_KNOWN_SHARDS)
         def read_labels(part: int) -> dict[str, dict[str, Any]]:
-            return {row.pop("clip_id"): row for row in table.read(["clip_id", *IN_META], "stored", [part]).to_pylist()}
+            return {
+                row.pop("clip_id"): row
+                for row in table.read(["clip_id", *IN_META, *table.corrected], "stored", [part]).to_pylist()
+            }
 
         self._read_labels = read_labels
 

@@ -81,7 +81,7 @@ class Selection:
     def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[], Sample]]:
         # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
         for part, start, stop in spans:
-            rows = self._rows(["clip_id", *IN_META], [part])[start:stop].to_pylist()
+            rows = self._rows(["clip_id", *IN_META, *self._table.corrected], [part])[start:stop].to_pylist()
             if random is not None:
                 random.shuffle(rows)
             indexes = {layer: self._index(files[part]) for layer, files in self._files.items()}

@@ -115,6 +115,8 @@ def _details(state: State, wish: Wish) -> dict[str, Any]:
 
 def _shot(state: State, row: int, wish: Wish) -> list[Place]:
     """To restore a shot, it is taken as it was dropped; the clip at hand may know of another span."""
+    if wish.target in state.clips.replaced.restored:
+        raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
     dropped = [place for each in state.verdicts.drops.get(row, ()) if each.of == "shot" for place in each.places]
     return dropped if dropped and wish.action == "keep" else state.people.shot_of(row)
 

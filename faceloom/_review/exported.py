@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from faceloom._review.clips import Clips
 from faceloom._review.flags import Flags, flags
 from faceloom.curation.exports._recaptioning import has_caption
+from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.curation.exports.outcomes import SCHEMA, fragment_path, read_fragment
 from faceloom.curation.exports.plan import ExportRecord
 from faceloom.shards._format.left_out import REASONS
@@ -31,12 +32,16 @@ class Exported:
     _row_of_clip: pa.Array
 
     @classmethod
-    def of(cls, export: Path, record: ExportRecord, clips: Clips) -> "Exported":
+    def of(cls, dataset: Path, export: Path, record: ExportRecord, clips: Clips) -> "Exported":
         """Read it, as far as it is finished. Raises :class:`UserError` if it is damaged."""
         parts = [part for part in clips.samples["part"].unique().to_pylist() if fragment_path(export, part).is_file()]
-        tables = [SCHEMA.empty_table(), *(read_fragment(export, part) for part in parts)]
+        twins = find_exported_twins(dataset, export)
+        needed = {*parts, *(old["part"] for old in twins.values())}
+        tables = [SCHEMA.empty_table(), *(read_fragment(export, part) for part in needed)]
         rows = pa.concat_tables(tables, promote_options="permissive").combine_chunks()
-        at = pc.index_in(clips.samples["clip_id"], rows["clip_id"]).combine_chunks()
+        ids, earlier = clips.samples["clip_id"], pa.array([old["clip_id"] for old in twins.values()], pa.string())
+        ids = pc.coalesce(earlier.take(pc.index_in(ids, pa.array(list(twins), pa.string()))), ids)
+        at = pc.index_in(ids, rows["clip_id"]).combine_chunks()
         outcome, message, prompts = (rows[name].combine_chunks().take(at) for name in ("outcome", "message", "caption"))
         listed, said = flags(pc.equal(outcome, "exported")), message.fill_null("")
         by_dataset = np.any([flags(pc.starts_with(said, reason)) for reason in REASONS], axis=0)

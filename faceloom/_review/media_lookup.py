@@ -19,6 +19,7 @@ from faceloom.curation._time import table as time_table
 from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unreadable
 from faceloom.curation.audit.page._timelines import lost_samples
 from faceloom.curation.exports._files import audio_of, video_of
+from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.curation.exports.plan import RECORD
 from faceloom.curation.footage._audio_file import UnpairedError
 from faceloom.curation.footage.video import Probe
@@ -119,14 +120,14 @@ class Lookup:
         """The sample's video in the export. Raises :class:`UserError` for a link that leads out of it."""
         if (export := self.job.export) is None:
             return None
-        if (video := video_of(export, self.row["clip_id"])) is None:
+        if (video := video_of(export, self._find_exported_id(export))) is None:
             self._note(export / RECORD)  # written again when clips have been added
         return video and self._inside(export, video)
 
     def exported_audio(self) -> Path | None:
         """The same for its WAV file."""
         export = self.job.export
-        audio = export and audio_of(export, self.row["clip_id"])
+        audio = export and audio_of(export, self._find_exported_id(export))
         return export and audio and self._inside(export, audio)
 
     def source_to_show(self) -> Probe:
@@ -175,6 +176,12 @@ class Lookup:
         """Raise :class:`SourceChangedError` if the source has changed while it was read."""
         self._reading.close()
 
+    def _find_exported_id(self, export: Path) -> str:
+        clip: str = self.row["clip_id"]
+        if video_of(export, clip) is None:
+            return str(_twins(self.job.dataset, export, self._note(export / RECORD)).get(clip, self.row)["clip_id"])
+        return clip
+
     def _inside(self, export: Path, file: Path) -> Path:
         self._note(file)
         if not (real := file.resolve()).is_relative_to(export.resolve()):
@@ -191,6 +198,11 @@ class Lookup:
 @lru_cache(maxsize=64)
 def _fragment(root: Path, part: int, _: Version) -> pa.Table:
     return next(fragments(root, _COLUMNS, [part]))[1]
+
+
+@lru_cache(maxsize=1)
+def _twins(root: Path, export: Path, _: Version) -> dict[str, dict[str, Any]]:
+    return find_exported_twins(root, export)
 
 
 @lru_cache(maxsize=64)

@@ -109,7 +109,9 @@ class State:
         decisions = read_decisions(self.dataset) if "decisions" in changed else self.decisions
         exported = None
         if self.export is not None and record is not None:
-            exported = Exported.of(self.export, record, clips) if anew or "export" in changed else self.exported
+            exported = (
+                Exported.of(self.dataset, self.export, record, clips) if anew or "export" in changed else self.exported
+            )
         people = People(self.dataset, clips) if anew or "people" in changed else self.people
         stills = Stills(self.dataset, self.export if record else None, clips, people)
         stills.apply(in_force(decisions))
@@ -119,7 +121,9 @@ class State:
                 clips.aligned(others["clip_id"], others[name]) for name in ("reason", "instead")
             )
             cuts = read_cut_samples(self.dataset, clips.replaced)
-            self._judge = Judge(clips.samples, people.stored, clips.replaced.read_samples(), cuts)
+            self._judge = Judge(
+                clips.samples, people.stored, clips.replaced.read_samples(), cuts, clips.replaced.restored
+            )
             self._find_people = cache(self._judge.find_people)
             self.columns = Columns(self.dataset, clips)
         if anew or "stills" in changed:

@@ -52,6 +52,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     retry_failed: bool = False,
     quiet: bool = False,
     repair: bool = False,
+    restore: str | Sequence[str] = (),
 ) -> "BuildResult | Budget":
     """Turn ``footage`` into a dataset in the folder ``out``, with an audit page. The same call resumes and adds new footage.
 
@@ -84,6 +85,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold. A file that
     has changed is decided again; with ``retry_failed``, so are the clips that have failed. A block with a missing or
     shortened file is made again; ``repair`` reads all blocks to find other damage.
+    ``restore`` brings back the samples that these sources, by key, had before their files were overwritten.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
     this machine. A connection that this call makes ends with it. Raises :class:`faceloom.errors.UserError` with the cause and
@@ -112,6 +114,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         limit=limit,
         retry_failed=retry_failed,
         repair=repair,
+        restore=[restore] if isinstance(restore, str) else restore,
         reuse=None if reuse is None else expanded(reuse),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 from rich.console import Console
@@ -16,6 +17,7 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.audit.page._shown import Export
 from faceloom.curation.audit.page.page import render, write_page
 from faceloom.curation.exports._files import video_of
+from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.curation.exports.outcomes import exported_clips, fragment_path
 from faceloom.curation.exports.plan import read_record
 from faceloom.errors import UserError
@@ -77,6 +79,9 @@ class _ExportFiles:
 
     def __init__(self, dataset: Path, folder: Path) -> None:
         self.folder, self._catalogue = folder.absolute(), Catalogue(dataset.absolute())
+        self._twins: dict[str, dict[str, Any]] = {}
+        with suppress(UserError):
+            self._twins = find_exported_twins(dataset, folder)
         self.versions = versions = file_versions(fragment_path(folder, 0).parent)
         self._extract = Extract(
             "exported",
@@ -89,18 +94,23 @@ class _ExportFiles:
         self._catalogue.update([self._extract], map_tasks)
 
     def for_page(self) -> Export:
-        return Export(cache(self._read_prompts), cache(partial(video_of, self.folder)), self._read_clips)
+        return Export(cache(self._read_prompts), cache(self._find_video), self._read_clips)
+
+    def _find_video(self, clip: str) -> Path | None:
+        return video_of(self.folder, self._twins[clip]["clip_id"] if clip in self._twins else clip)
 
     def _read_prompts(self, part: int) -> dict[str, str]:
         # A part may not be exported yet. The export's own command reports one that is damaged.
         with suppress(UserError):
-            return dict(exported_clips(self.folder, [part]))
+            twins = {new: old for new, old in self._twins.items() if old["own_part"] == part}
+            prompts = dict(exported_clips(self.folder, {part, *(old["part"] for old in twins.values())}))
+            return prompts | {new: prompts[old["clip_id"]] for new, old in twins.items()}
         return {}
 
     def _read_clips(self, parts: Sequence[int]) -> pa.ChunkedArray:
         read_each = partial(map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _IDS))
         tables = self._catalogue.read_blocks(self._extract, parts, otherwise=read_each)
-        return pa.concat_tables([_IDS.empty_table(), *tables])["clip_id"]
+        return pa.concat_tables([pa.table([list(self._twins)], _IDS), *tables])["clip_id"]
 
 
 def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table:

@@ -5,12 +5,8 @@ from pathlib import Path
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.ledger_reading import LEDGER
-from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.sample_places import EXTRACTS
 from faceloom.shards._format.stored_checksums import FILES_EXTRACT
-
-EXTRACTS = (LEDGER, PLACES)
-"""What every reader needs. Later steps add their own."""
 
 
 def update_catalogue(dataset: Path, with_checksums: bool = False) -> None:

@@ -4,9 +4,13 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
+import pyarrow as pa
+
+from faceloom.building._decisions.steps import expect_footage
 from faceloom.building._exporting import make_precutter
 from faceloom.building._prompts.view import View
 from faceloom.building._setup import Setup
+from faceloom.building._sources.relisting import Relisting
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.notes import plan_notes
 from faceloom.curation.preflight import CurationPlan
@@ -16,6 +20,7 @@ from faceloom.runtime.progress import progress_display
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.storage import write_atomic
+from faceloom.shards.dataset import RECORD_NAME
 
 
 @dataclass(frozen=True)
@@ -35,8 +40,11 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     fetch_large_models(setup.config)
     plan = setup.prepare_plan(setup.config, manifest)
     beyond_limit = plan._listed.clips - plan._listed.count(request.limit)
+    relisting = Relisting(request, plan, setup.sources.seen)
+    setup.say(relisting.lines())
     if plan.finished:
-        _keep_listing(setup, plan)
+        _keep_listing(setup, plan, relisting.seen)
+        relisting.apply()
         setup.say(f"note: {note}" for note in plan_notes(plan, setup.config))
         work = "do" if request.target is None else "curate"
         which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
@@ -45,7 +53,9 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
     plan, sizes = setup.join_cluster(manifest, plan)
-    _keep_listing(setup, plan)
+    _keep_listing(setup, plan, relisting.seen)
+    if plan.record_name != RECORD_NAME:
+        expect_footage(request.dataset)
     # A sentence depends on the words, so it waits for transcripts that come later.
     view = View.of(request, setup.options, setup.config) if setup.transcripts is None else None
     captioning = setup.prompts.prepare(view, plan.done)
@@ -54,15 +64,16 @@ def curate(setup: Setup, manifest: Path) -> Curated:
         earlier = setup.earlier.index() if setup.earlier else None
         runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(setup, plan.config))
         runner.run()
+    relisting.apply()
     if request.reuse is not None:
         setup.say(runner._reused.lines(request.reuse))
     return Curated(beyond_limit)
 
 
-def _keep_listing(setup: Setup, plan: CurationPlan) -> None:
+def _keep_listing(setup: Setup, plan: CurationPlan, seen: pa.Table) -> None:
     request = setup.request
     with writing(plan.out, "build", "build"):
-        setup.sources.store()
+        setup.sources.store(seen)
         if request.footage.absolute() == request.manifest.absolute():
             return
         if taken_down := kept_out(plan.out):

@@ -46,7 +46,7 @@ def list_footage(
         if not photos:
             raise UserError(f"{footage}: {ASK_FOR_PHOTOS}")
         kind = _VIDEO
-    elif is_video(footage.name) or is_playlist(footage.name) or _is_unsuffixed_video(footage):
+    elif not is_list(footage):
         kind = _VIDEO
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -64,6 +64,12 @@ def list_footage(
             kind, footage, manifest, columns=columns, all_shapes=listing.all_shapes, frames_fps=listing.frames_fps
         )
     return list(report.warning_lines())
+
+
+def is_list(footage: Path) -> bool:
+    """Whether ``footage`` is a list of clips or a manifest."""
+    has_pictures = any(is_kind(footage.name) for is_kind in (is_archive, is_photo, is_video, is_playlist))
+    return not has_pictures and footage.is_file() and not _is_unsuffixed_video(footage)
 
 
 def is_given_manifest(footage: Path, columns: Sequence[str]) -> bool:

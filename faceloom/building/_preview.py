@@ -6,6 +6,7 @@ from rich.text import Text
 
 from faceloom.building._hardware import Hardware
 from faceloom.building._setup import Setup
+from faceloom.building._sources.relisting import Relisting
 from faceloom.curation._repair.run import name_blocks
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports._frames import in_words
@@ -65,6 +66,11 @@ def estimate(setup: Setup, clips: int) -> "Budget":
 def _print_plan(setup: Setup, plan: CurationPlan, sizes: PoolSizes, other: Hardware | None = None) -> None:
     request = setup.request
     table = plan_table(plan, setup.count_resources(other), sizes)
+    if plan._before is not None:
+        relisting = Relisting(request, plan, setup.sources.seen)
+        setup.say(relisting.lines())
+        for name, counts in {"sources": setup.sources.counts, "rows": relisting.count()}.items():
+            table.add_row(name, ", ".join(f"{count:,} {what}" for what, count in counts.items()))
     if options := setup.options:
         shape = f"; {options.size}, {options.framing}" if options.size else ""
         shape += f"; {options.selection}" if options.selection else ""

@@ -37,7 +37,10 @@ def remember(
         return compute()
     record, (memo, notes) = DatasetRecord.load(dataset), read_memo(dataset, name)
     stamp = fingerprint(
-        code=[faceloom.__version__, _REVISION], ledger=record.ledger, revisions=len(record.revisions), given=given
+        code=[faceloom.__version__, _REVISION],
+        ledger=record.ledger,
+        revisions=len(record.revisions) + len(record.history),
+        given=given,
     )
     if notes.get("stamp") == stamp:
         return cast(_Json, json.loads(memo[0][0].as_py()))

@@ -62,6 +62,7 @@ class Request:
     captioner: str | Path | None = None
     retry_failed: bool = False
     repair: bool = False
+    restore: Sequence[str] = ()
     stills: int | None = None
     """Of each person. With 0 there are none, but the photos stay sources."""
 

@@ -94,7 +94,7 @@ class Setup:
         ):
             manifest = transfers.scratch.file(".parquet")
             try:
-                self._list_footage(manifest)
+                self._list_footage(manifest, stores=downloads)
                 self.sources = compare_sources(self.request, manifest, self.reused_dataset, self._join_running_cluster)
                 self.say(self.sources.lines)
                 if self.earlier is not None:
@@ -123,13 +123,13 @@ class Setup:
                     "run the same command again"
                 ) from None
 
-    def _list_footage(self, manifest: Path) -> None:
+    def _list_footage(self, manifest: Path, *, stores: bool) -> None:
         request, photos = self.request, self.request.stills is not None
         try:
             self.say(list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos))
         except UserError:
             if self._begun is not None:
-                self.say(name_missing(self.request))
+                self.say(name_missing(self.request, stores=stores))
             raise
 
     def prepare_plan(

@@ -7,6 +7,7 @@ from rich.console import Console
 
 from faceloom.building._copies import find_copies
 from faceloom.building._decisions.cutting import make_cuts, resume_cuts
+from faceloom.building._decisions.steps import bring_decisions
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._request import Request, read_settings
 from faceloom.building._stills.run import Wishes, update_stills
@@ -62,7 +63,7 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
 def _follow_cuts(dataset: Path, address: str | None) -> list[str]:
     """Make the reviewers' cuts, and give their samples what a build would."""
     request, before = Request(dataset, dataset.parent, address=address), DatasetRecord.load(dataset).revisions
-    lines = [*resume_cuts(dataset, request), *make_cuts(dataset, request)]
+    lines = [*resume_cuts(dataset, request), *bring_decisions(dataset, None), *make_cuts(dataset, request)]
     record = DatasetRecord.load(dataset)
     if record.revisions and record.revisions[-1].recut:  # also if an earlier run was killed here
         config = request.recipe.settings(begun=read_settings(dataset))

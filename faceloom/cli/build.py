@@ -174,6 +174,13 @@ def build(
         ),
     ] = None,
     repair: Repair = False,
+    restore: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="KEY",
+            help="Bring back the samples that this source had before its file was overwritten. Repeatable.",
+        ),
+    ] = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -218,6 +225,7 @@ def build(
         captioner=captioner,
         retry_failed=retry_failed,
         repair=repair,
+        restore=restore or (),
         stills=stills,
     )
     job = Build(request, text_console())

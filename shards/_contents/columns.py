@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format import captions, people, relations
 from faceloom.shards._format.id_index import IdIndex
-from faceloom.shards._format.left_out import REPLACED, read_barred, read_left_out
+from faceloom.shards._format.left_out import explain_replaced, read_barred, read_left_out
 from faceloom.shards._format.measures import MeasureRecord, read_measures, read_values
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
@@ -152,7 +152,9 @@ def _read_relations(sources: Sources, rows: pa.Table) -> pa.Table:
 
 def _read_left_out(sources: Sources, rows: pa.Table) -> pa.Table:
     reasons = _look_up(rows["clip_id"], sources.left_out.select(["clip_id", "reason"]))["reason"]
-    return pa.table({LEFT_OUT: pc.if_else(sources.replaced.among(rows), REPLACED, reasons)})
+    return pa.table(
+        {LEFT_OUT: pc.if_else(sources.replaced.among(rows), explain_replaced(rows, sources.replaced), reasons)}
+    )
 
 
 def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:

@@ -75,6 +75,11 @@ class SampleTable:
         )
 
     @cached_property
+    def corrected(self) -> tuple[str, ...]:
+        """The keys of ``meta.json`` that a list has perhaps corrected since the tars were written."""
+        return ("licence", "person_id", "may_show") * any(each.cause == "labels" for each in self.record.history)
+
+    @cached_property
     def added(self) -> dict[str, Columns]:
         """The columns that do not come from the ledger, by name."""
         found: dict[str, Columns] = {}

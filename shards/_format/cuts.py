@@ -17,7 +17,7 @@ from faceloom.shards._format.ledger_columns import CUT, TRIED_CUTS
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.places import committed_parts, fragments, is_same_face
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._format.replaced import Replaced, read_replaced
+from faceloom.shards._format.replaced import Replaced, list_recut, read_replaced
 from faceloom.shards._format.sample_places import read_places
 
 Row = dict[str, Any]
@@ -45,8 +45,9 @@ class Pieces:
 
         narrow = fragments(root, ["clip_id", "source_key", TRIED_CUTS], parts)
         found = fragments(root, [*_COLUMNS, CUT, TRIED_CUTS], [part for part, rows in narrow if len(select(rows))])
-        self.rows: list[Row] = [row | {"part": part} for part, rows in found for row in select(rows).to_pylist()]
-        self.taken_down = kept_out(root)
+        every = (row | {"part": part} for part, rows in found for row in select(rows).to_pylist())
+        self.rows: list[Row] = [row for row in every if row["clip_id"] not in old.restored]
+        self.taken_down, self._restored = kept_out(root), old.restored
 
     @cached_property
     def _by_source(self) -> dict[tuple[str, str], list[Row]]:
@@ -62,6 +63,8 @@ class Pieces:
     def find(self, place: Place) -> tuple[Row, int]:
         """The piece at the middle of ``place``, and the number of that stretch. Raises :class:`UserError` for none."""
         rows = self._by_source.get((place.dataset, place.source), [])
+        if place.sample in self._restored:
+            raise UserError("the video of this clip was overwritten")
         if rows and self.taken_down.may_show(rows[0]):
             raise UserError(_TAKEN_DOWN)
         if rows and rows[0].get("duplicate_of"):
@@ -101,7 +104,8 @@ class Cuts:
 
 def list_cuts(decisions: Sequence[Decision]) -> list[Decision]:
     """The cuts in force, oldest first."""
-    return [each for each in in_force(decisions) if each.action == "cut"]
+    cuts = (each.without_overwritten() for each in in_force(decisions) if each.action == "cut")
+    return [each for each in cuts if each.places]
 
 
 def read_cuts(root: Path, decisions: Sequence[Decision]) -> Cuts:
@@ -158,15 +162,31 @@ def read_cut_samples(root: Path, replaced: Replaced, parts: Iterable[int] | None
 
 def find_successors(root: Path, samples: Collection[str], *, of_lane: bool = False) -> list[str]:
     """Today's ids of the ``samples`` that a cut beside them has renamed; or of all samples ``of_lane`` with them."""
-    replaced = read_replaced(root)
+    pairs = _pair_recut(root, read_replaced(root), samples, () if of_lane else ("t0_s",))
+    return list(dict.fromkeys(new["clip_id"] for _, new in pairs))
+
+
+def find_twins(root: Path, replaced: Replaced) -> list[tuple[Row, Row]]:
+    """Each replaced sample that a cut beside it has only renamed, with today's sample. Both have ``clip_id`` and ``part``."""
+    if not len(replaced.recut_ids):
+        return []
+    cuts = dict(zip(*read_cut_samples(root, replaced).to_pydict().values(), strict=True))
+    pairs = _pair_recut(root, replaced, list_recut(replaced.read_samples()), ("t0_s", "t1_s"))
+    return [(old, new) for old, new in pairs if cuts.get(old["clip_id"]) == cuts.get(new["clip_id"])]
+
+
+def _pair_recut(
+    root: Path, replaced: Replaced, samples: Collection[str], times: Sequence[str]
+) -> list[tuple[Row, Row]]:
     if not (ids := set(replaced.recut_ids.to_pylist()).intersection(samples)):
         return []
-    rows = pa.concat_tables(read_places(root, None))
+    rows, now = pa.concat_tables(read_places(root, None)), defaultdict(list)
     old = rows.filter(pc.is_in(rows["clip_id"], pa.array(ids)))
-    now = replaced.without(rows.filter(pc.is_in(rows["source_key"], old["source_key"])))
 
     def locate(row: Row) -> tuple[object, ...]:
-        return row["dataset"], row["source_key"], tuple(row["face"] or ()), of_lane or row["t0_s"]
+        return row["dataset"], row["source_key"], tuple(row["face"] or ()), *map(row.get, times)
 
-    places = set(map(locate, old.to_pylist()))
-    return [row["clip_id"] for row in now.to_pylist() if locate(row) in places]
+    for row in replaced.without(rows.filter(pc.is_in(rows["source_key"], old["source_key"]))).to_pylist():
+        if row["clip_id"] not in replaced.restored:
+            now[locate(row)].append(row)
+    return [(row, new) for row in old.to_pylist() for new in now[locate(row)]]

@@ -47,6 +47,7 @@ class Place(BaseModel):
     """The time ``[t0_s, t1_s)`` of one ``face`` in a source, as in the ledger's stretches. Without a face, of everybody.
 
     A sample that has no stretch, as in a repacked dataset, has no time here. It is found by its id, ``sample``.
+    So is a place with a ``file``: the checksum of the video that the reviewer saw, which has been overwritten since.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -57,6 +58,7 @@ class Place(BaseModel):
     t1_s: float | None = None
     face: tuple[float, float, float, float] | None = None
     sample: str | None = None
+    file: str | None = None
 
     @model_validator(mode="after")
     def _can_be_found(self) -> Self:
@@ -120,6 +122,11 @@ class Decision(BaseModel):
         if self.crop and not (0 <= self.crop[0] < self.crop[2] <= 1 and 0 <= self.crop[1] < self.crop[3] <= 1):
             raise ValueError("a crop is x0, y0, x1 and y1, as shares of the frame from 0 to 1")
         return self
+
+    def without_overwritten(self) -> "Decision":
+        """The decision with only the places that the sources still show. There may be none."""
+        places, others = (tuple(each for each in side if each.file is None) for side in (self.places, self.others))
+        return self.model_copy(update={"places": places, "others": others})
 
     def line(self) -> bytes:
         """As it stands in the file."""

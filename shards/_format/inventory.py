@@ -54,6 +54,8 @@ class Inventory:
     chosen: bool | None = None
     decisions: int = 0
     """How many were saved."""
+    untraced: int | None = None
+    """The first block of new footage into which the decisions are still to be traced."""
 
     def under(self, name: str) -> list[str]:
         """The file ``name``, or the files in that folder, in order."""
@@ -72,6 +74,7 @@ class _Record(SealedRecord):
     files: tuple[Annotated[str, StringConstraints(pattern=r"^\w[\w.]*(/[^./][^/]*)?$")], ...]
     chosen: bool | None
     decisions: int = Field(0, exclude_if=lambda count: not count)
+    untraced: int | None = Field(None, exclude_if=lambda block: block is None)
 
 
 def read_inventory(root: Path) -> Inventory:
@@ -90,7 +93,7 @@ def expect_files(
             before.chosen if chosen is None else chosen,
             before.decisions if decisions is None else decisions,
         )
-        now = Inventory(before.files.union(files), chosen, decisions)
+        now = Inventory(before.files.union(files), chosen, decisions, before.untraced)
         if now.files and (now != before or not has_file(root, INVENTORY_NAME)):
             write_inventory(root, now)
 
@@ -103,10 +106,18 @@ def forget_files(root: Path, files: Iterable[str]) -> None:
             write_inventory(root, replace(before, files=left))
 
 
+def set_untraced(root: Path, block: int | None) -> None:
+    """Set :attr:`Inventory.untraced`. Raises :class:`UserError`."""
+    with _locking(root):
+        write_inventory(root, replace(read_inventory(root), untraced=block))
+
+
 def write_inventory(root: Path, inventory: Inventory) -> None:
     """Replace the file, whole or not at all. Raises :class:`UserError`."""
     files = tuple(sorted(_abbreviate(inventory.files)))
-    _Record(files=files, chosen=inventory.chosen, decisions=inventory.decisions).write(root / INVENTORY_NAME)
+    _Record(files=files, chosen=inventory.chosen, decisions=inventory.decisions, untraced=inventory.untraced).write(
+        root / INVENTORY_NAME
+    )
 
 
 @contextmanager
@@ -190,7 +201,7 @@ def _parse(data: bytes, path: Path) -> Inventory:
             files.update(f"{run[1]}/{part_name(part)}.parquet" for part in range(int(run[2]), int(run[3]) + 1))
         else:
             files.add(entry)
-    return Inventory(frozenset(files), record.chosen, record.decisions)
+    return Inventory(frozenset(files), record.chosen, record.decisions, record.untraced)
 
 
 def _abbreviate(files: frozenset[str]) -> Iterator[str]:

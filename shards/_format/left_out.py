@@ -3,7 +3,7 @@
 It is computed from the decisions and a few narrow tables, so it is never outdated. Readers get it from the table of samples.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import reduce
 from pathlib import Path
 
@@ -23,7 +23,8 @@ from faceloom.shards._format.worse_copies import left_out, read_copies
 
 OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
 DROPPED, REPLACED = "was dropped in review", "was replaced when its source was decided again"
-REASONS = (DROPPED, REPLACED, OTHER_PERSON, IS_COPY)
+UNLISTED = "is no longer in its list of clips"
+REASONS = (DROPPED, REPLACED, UNLISTED, OTHER_PERSON, IS_COPY)
 """How the reasons begin. That of a copy goes on with the source of the better one."""
 _DROPPED_TOO = f", which {DROPPED}"
 SCHEMA = pa.schema(
@@ -53,18 +54,27 @@ def read_left_out(
 def read_barred(root: Path, parts: Sequence[int] | None, replaced: Replaced, *, reviewed: bool = True) -> pa.Table:
     """The rows of :func:`read_left_out` for the ``replaced`` samples and, if ``reviewed``, :func:`read_dropped`."""
     old = replaced.read_samples(parts)
-    dropped = read_dropped(root, parts, old) if reviewed else SCHEMA.empty_table()
-    return pa.concat_tables([_unwanted(old, REPLACED), dropped])
+    dropped = read_dropped(root, parts, old, replaced.restored) if reviewed else SCHEMA.empty_table()
+    return pa.concat_tables([_unwanted(old, explain_replaced(old, replaced)), dropped])
 
 
-def read_dropped(root: Path, parts: Sequence[int] | None = None, replaced: pa.Table | None = None) -> pa.Table:
+def explain_replaced(rows: pa.Table, replaced: Replaced) -> pa.ChunkedArray:
+    """The reason for each of ``rows``, if it is ``replaced``."""
+    return pc.if_else(pc.is_in(rows["clip_id"], replaced.unlisted_ids), UNLISTED, REPLACED)
+
+
+def read_dropped(
+    root: Path, parts: Sequence[int] | None = None, replaced: pa.Table | None = None, restored: Collection[str] = ()
+) -> pa.Table:
     """Those rows of :func:`read_left_out` that a review has caused: the dropped samples, and their worse copies.
 
     A fault in the picture is in the copies, too. So a copy takes the place of a dropped sample only if a reviewer keeps it.
     ``replaced`` has the replaced samples, if they are known. None of them counts as dropped.
     """
-    replaced = read_replaced(root).read_samples(parts) if replaced is None else replaced
-    drops, kept = find_dropped_and_kept(root, parts, replaced)
+    if replaced is None:
+        known = read_replaced(root)
+        replaced, restored = known.read_samples(parts), known.restored
+    drops, kept = find_dropped_and_kept(root, parts, replaced, restored)
     if not len(drops):
         return SCHEMA.empty_table()
     dropped = _unwanted(_without(drops, replaced), DROPPED)
@@ -115,14 +125,20 @@ def group_by_part(rows: pa.Table) -> dict[int, str]:
 
 def describe_barred(rows: pa.Table) -> str:
     """Such as "2 samples dropped in review", for some ``rows`` of :func:`read_barred`."""
-    replaced = pc.sum(pc.equal(rows["reason"], REPLACED), min_count=0).as_py()
-    counts = {"dropped in review": len(rows) - replaced, "from before a source was decided again": replaced}
+    replaced, unlisted = (pc.sum(pc.equal(rows["reason"], each), min_count=0).as_py() for each in (REPLACED, UNLISTED))
+    counts = {"dropped in review": len(rows) - replaced - unlisted, "from before a source was decided again": replaced}
+    counts["no longer listed"] = unlisted
     return ", ".join(f"{counted(count, 'sample', grouped=True)} {words}" for words, count in counts.items() if count)
 
 
 def count_reasons(rows: pa.Table) -> str:
     """Such as "2 dropped in review, 1 with a better copy". It names no source and no person."""
-    ends = {"dropped in review": DROPPED, "replaced": REPLACED, "of people who were not chosen": OTHER_PERSON}
+    ends = {
+        "dropped in review": DROPPED,
+        "replaced": REPLACED,
+        "no longer listed": UNLISTED,
+        "of people who were not chosen": OTHER_PERSON,
+    }
     counts = {words: pc.sum(pc.ends_with(rows["reason"], end), min_count=0).as_py() for words, end in ends.items()}
     counts["with a better copy"] = len(rows) - sum(counts.values())
     return ", ".join(f"{count:,} {words}" for words, count in counts.items() if count)

@@ -116,7 +116,7 @@ class Places:
         found = np.zeros(0, np.intp)
         if (number := self._numbers.get((place.dataset, place.source))) is None:
             return found
-        if place.t0_s is None or place.t1_s is None:
+        if place.t0_s is None or place.t1_s is None or place.file:
             return self._of_sample(number, place.sample)
         source = self._source(number)
         rows = source.rows[source.reach_s.searchsorted(place.t0_s) : source.starts_s.searchsorted(place.t1_s)]

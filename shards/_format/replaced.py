@@ -1,4 +1,4 @@
-"""The rows of a ledger that no longer count, because their clips were decided again.
+"""The rows of a ledger that no longer count, because their clips were decided again or have left their list.
 
 They stay in their blocks, so that layers and training runs remain valid. Their lanes stay in ``people.parquet``, so that
 people keep their ids and names, and a takedown finds them. Whatever counts or shows rows or lanes leaves them out here.
@@ -43,10 +43,12 @@ class Replaced:
     """The replaced rows of the dataset ``root``, by its ``record``. False if there are none; then nothing reads a file."""
 
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
-        self._root, revisions = root, record.revisions if record else ()
+        self._root, revisions = root, record._replacements if record else ()
         self._parts = {part for each in revisions for part in each.parts}
         self._numbers = pa.array([at for at, each in enumerate(revisions, 1) for _ in each.replaced], pa.int32())
         self.ids = list_replaced(revisions)
+        self.restored = frozenset(record.restored if record else ())
+        self.unlisted_ids = list_replaced(filter(None, [record.unlisted if record else None]))
         self.recut_ids = list_replaced(each for each in revisions if each.recut)
         self.recut_parts = {part for each in revisions if each.recut for part in each.parts}
         """The blocks of ``recut_ids``: the rows that were replaced for a reviewer's cut."""
@@ -71,11 +73,12 @@ class Replaced:
     def read_samples(self, parts: Iterable[int] | None = None) -> pa.Table:
         """The replaced :data:`SAMPLES` of ``parts``, or of all, without times, and whether each was only ``recut``.
 
-        Raises :class:`UserError` for damage.
+        Unlisted samples count as recut, because their footage is the same. Raises :class:`UserError` for damage.
         """
         found = self._read(["dataset", "source_key", "outcome"], parts)
         samples = pa.concat_tables([SAMPLES.empty_table(), *(samples_in(rows, part) for part, rows in found)])
-        return samples.append_column("recut", pc.is_in(samples["clip_id"], self.recut_ids))
+        same_footage = pa.concat_arrays([self.recut_ids, self.unlisted_ids])
+        return samples.append_column("recut", pc.is_in(samples["clip_id"], same_footage))
 
     def count_clips(self) -> int:
         """How many clips of the record's manifest are replaced. Raises :class:`UserError` for damage."""

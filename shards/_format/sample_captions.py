@@ -21,7 +21,7 @@ from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.inventory import LostFile, read_inventory
 from faceloom.shards._format.places import read_samples
 from faceloom.shards._format.prompts import read_prompts
-from faceloom.shards._format.replaced import read_replaced
+from faceloom.shards._format.replaced import Replaced, read_replaced
 from faceloom.shards._format.verdicts import Judge
 
 FROM_LABEL, FROM_REVIEW = "label", "review"
@@ -39,7 +39,8 @@ class SampleCaptions:
         self.trigger = None if prompts is None else prompts.trigger
         decisions = in_force(read_decisions(root)) if reviewed else []
         self._decisions = [each for each in decisions if each.action == "caption"]
-        self._replaced = read_replaced(root).read_samples() if self._decisions else None
+        replaced = read_replaced(root) if self._decisions else Replaced(root, None)
+        self._replaced, self._restored = replaced.read_samples(), replaced.restored
 
     def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
         """The captions of ``part`` by clip id. Labels count only for the given ``rows`` of its ledger."""
@@ -68,7 +69,7 @@ class SampleCaptions:
         samples = samples.filter(pc.is_in(samples["source_key"], named))
         sources = set(samples["source_key"].to_pylist())
         here = [each for each in self._decisions if any(place.source in sources for place in each.places)]
-        texts = Judge(samples, None, self._replaced).verdicts(here).captions if here else {}
+        texts = Judge(samples, None, self._replaced, None, self._restored).verdicts(here).captions if here else {}
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 
 

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract, may_have_catalogue
-from faceloom.shards._format.ledger_reading import read_checked
+from faceloom.shards._format.ledger_reading import LEDGER, read_checked
 from faceloom.shards._format.places import OF_LEDGER, SAMPLES, committed_parts, fragments, samples_in
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import CLIP_ID
@@ -44,6 +44,8 @@ def _unpack_ids(samples: pa.Table) -> pa.Table:
 
 
 PLACES = Extract("places", 1, _extract)
+EXTRACTS = (LEDGER, PLACES)
+"""What every reader needs of the catalogue."""
 
 
 def read_places(root: Path, parts: Sequence[int] | None, columns: Sequence[str] = SAMPLES.names) -> Iterator[pa.Table]:

@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.inventory import open_if_there
 
 SOURCES_NAME = "sources.parquet"
@@ -22,10 +23,13 @@ SCHEMA = pa.schema(
         ("stamp", pa.uint64()),
         *((name, pa.string()) for name in PATHS),
         ("taken_down", pa.string()),
+        ("missing", pa.bool_()),
+        ("list", pa.int64()),
     ]
 )
 """``size`` and ``stamp`` hold only while the source has this ``revision``. The paths are null unless it has moved.
-``taken_down`` is null unless the source has lost clips. It has the known checksums of its files, with spaces between."""
+``taken_down`` is null unless the source has lost clips. It has the known checksums of its files, with spaces between.
+A file that is ``missing`` has given up its name. ``list`` is a hash of the path of the list that had all its clips, or 0."""
 
 
 def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
@@ -53,7 +57,9 @@ def read_sources(root: Path) -> pa.Table:
         if (source := open_if_there(root, SOURCES_NAME)) is None:
             return SCHEMA.empty_table()
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
-            return file.read(use_threads=False).cast(SCHEMA)
+            stored = file.read(use_threads=False)
+        later = {name: pa.nulls(len(stored)) for name in ("missing", "list") if name not in stored.column_names}
+        return with_columns(stored, **later).cast(SCHEMA)
     except (pa.ArrowException, OSError, ValueError) as error:
         raise UserError(
             f"{root / SOURCES_NAME} cannot be read ({error}); delete it, and run the same `faceloom build` again"

@@ -16,15 +16,14 @@ _TABLE = "parts"
 _FILES = pa.schema(dict.fromkeys(("clip_id", "source"), pa.string()))
 
 
-def read_stored_checksums(root: Path, parts: Sequence[int], catalogue: Catalogue | None = None) -> pa.Table:
+def read_stored_checksums(root: Path, parts: Sequence[int]) -> pa.Table:
     """``clip_id`` and ``source`` of the analysed clips of ``parts``. An audio file counts only if it was used."""
     record = DatasetRecord.load(root)
 
     def read(part: int) -> pa.Table:
         return read_block_checksums(root, part, record.ledger[part] if part < len(record.ledger) else None)
 
-    catalogue = catalogue or Catalogue(root, record)
-    blocks = catalogue.read_blocks(FILES_EXTRACT, parts, None, partial(map_parts, root, read))
+    blocks = Catalogue(root, record).read_blocks(FILES_EXTRACT, parts, None, partial(map_parts, root, read))
     return pa.concat_tables([_FILES.empty_table(), *blocks])
 
 

@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -49,8 +49,9 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:
     if not decisions:
         return Verdicts(SAMPLES.empty_table())
     people = read_people(root, OF_PEOPLE) if any(each.of == "person" for each in decisions) else None
-    samples, replaced = read_samples(root, parts), read_replaced(root).read_samples()
-    return Judge(samples, people, replaced, _read_made_cuts(root, samples, decisions)).verdicts(decisions)
+    samples, replaced = read_samples(root, parts), read_replaced(root)
+    cuts = _read_made_cuts(root, samples, decisions)
+    return Judge(samples, people, replaced.read_samples(), cuts, replaced.restored).verdicts(decisions)
 
 
 def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[Decision]) -> pa.Table | None:
@@ -61,7 +62,7 @@ def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[Decision]
 
 
 def find_dropped_and_kept(
-    root: Path, parts: Sequence[int] | None, replaced: pa.Table | None = None
+    root: Path, parts: Sequence[int] | None, replaced: pa.Table | None = None, restored: Collection[str] = ()
 ) -> tuple[pa.Table, pa.Table]:
     """The :data:`IDS` of the ``drops`` of :func:`read_verdicts`, and if anything was dropped, of its ``kept``.
 
@@ -86,7 +87,8 @@ def find_dropped_and_kept(
         # To the judge, no lanes at all would mean that nobody has looked for people.
         lanes = people.filter(is_near).combine_chunks() if pc.any(is_near).as_py() else people[:1]
         is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(of_people, lanes, people)))
-    verdicts = Judge(named, lanes, replaced, _read_made_cuts(root, named, decisions)).verdicts(decisions)
+    cuts = _read_made_cuts(root, named, decisions)
+    verdicts = Judge(named, lanes, replaced, cuts, restored).verdicts(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(np.arange(len(named)), list(verdicts.drops))
     return samples.select(IDS).filter(is_dropped), named.select(IDS).take(pa.array(sorted(verdicts.kept), pa.int64()))
 
@@ -118,14 +120,20 @@ def people_at(lanes: Places, person: pa.ChunkedArray | pa.Array, anchors: Iterab
 class Judge:
     """Applies decisions to ``samples``, and remembers where each lies. ``people`` has the columns :data:`OF_PEOPLE`.
 
-    ``replaced`` are the dataset's replaced samples. Their sources may show something else now. So drops hold there, but a
-    caption, or having been found fine, holds only for the sample that the reviewer saw.
-    ``cuts`` is :func:`read_cut_samples`.
+    ``replaced`` are the dataset's replaced samples. If no build could tell whether a place shows the same as before,
+    drops hold there, but a caption, or having been found fine, holds only for the sample that the reviewer saw.
+    ``cuts`` is :func:`read_cut_samples`. ``restored`` samples share only their source's name with the others.
     """
 
     def __init__(
-        self, samples: pa.Table, people: pa.Table | None, replaced: pa.Table | None = None, cuts: pa.Table | None = None
+        self,
+        samples: pa.Table,
+        people: pa.Table | None,
+        replaced: pa.Table | None = None,
+        cuts: pa.Table | None = None,
+        restored: Collection[str] = (),
     ) -> None:
+        self._restored = restored
         self._cuts = {} if cuts is None else {row["clip_id"]: row[CUT] for row in cuts.to_pylist()}
         replaced = SAMPLES.empty_table() if replaced is None else replaced
         old = select_outdated(replaced)
@@ -184,10 +192,15 @@ class Judge:
     def _was_seen(self, row: int, decision: Decision) -> bool:
         return any(
             (place.dataset, place.source) not in self._changed
+            or place.sample is None
             or place.sample in self._recut
             or place.sample == self._samples["clip_id"][row].as_py()
             for place in decision.places
         )
+
+    def _is_same_file(self, row: int, place: Place) -> bool:
+        sample = self._samples["clip_id"][row].as_py()
+        return sample == place.sample or not (sample in self._restored or place.sample in self._restored)
 
     def _rows(self, decision: Decision) -> dict[int, _Spans]:
         """The samples that ``decision`` is about, and which of their time."""
@@ -203,7 +216,8 @@ class Judge:
                 if place.t0_s is None and place.sample in self._replaced:  # any new sample may be the same footage
                     rows = self._places.of_source(place)
                 for row in rows.tolist():
-                    found[row] = (*found.get(row, ()), *self._within(row, place))
+                    if not self._restored or self._is_same_file(row, place):
+                        found[row] = (*found.get(row, ()), *self._within(row, place))
         self._found[decision.id] = found
         return found
 

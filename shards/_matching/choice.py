@@ -28,7 +28,7 @@ def decide_samples(
     A ``replaced`` track is neither better nor worse than another. It has rows only so that a takedown finds it.
     """
     number_of = {track.track_id: number for number, track in tracks.items()}
-    others = _others(signatures, alignments, tracks)
+    others = list_alignments(signatures, alignments, tracks)
     choice = _Choice(signatures, tracks)
     # A takedown follows these, so they rest only on what the search has found, not on a moment at a seam.
     footage = {each.track_id: at for at, same in enumerate(_groups(others, alignments, tracks)) for each in same}
@@ -48,7 +48,7 @@ def decide_samples(
                 }
 
 
-def _others(
+def list_alignments(
     signatures: Signatures, alignments: Sequence[Alignment], tracks: Mapping[int, Track]
 ) -> dict[int, list[Alignment]]:
     """For each track that has copies, their alignments, with itself as ``a``.

@@ -121,7 +121,7 @@ class Join:
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
-        return cls(files, tuple(layers), digest, parts, (), checksum, bool(base.revisions))._count()
+        return cls(files, tuple(layers), digest, parts, (), checksum, bool(base._replacements))._count()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """The join without these samples of the base, which are given by part. If there are any, it has another digest."""

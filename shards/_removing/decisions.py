@@ -146,6 +146,8 @@ class _Staying:
     def _left_of(self, place: Place, decision: Decision) -> Iterator[Place]:
         if _source(place) not in self._affected:
             yield place
+        elif place.file:
+            yield from [place] * (place.sample in self._ids)
         elif decision.action == "cut" and place.face is None and decision.id not in self._cuts:
             return  # nothing says whom it was to show
         elif place.sample in self._replaced and decision.action == "caption":

@@ -257,11 +257,20 @@ class _Removal:
     def _forget(self, record: DatasetRecord) -> dict[str, object]:
         """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
         gone = set(self._rows["clip_id"].to_pylist())
-        revisions = tuple(
-            each.model_copy(update={"replaced": tuple(clip for clip in each.replaced if clip not in gone)})
-            for each in record.revisions
+
+        def staying(ids: tuple[str, ...]) -> tuple[str, ...]:
+            return tuple(clip for clip in ids if clip not in gone)
+
+        unlisted, *revisions = (
+            each and each.model_copy(update={"replaced": staying(each.replaced)})
+            for each in (record.unlisted, *record.revisions)
         )
-        return {"revisions": revisions, "grown_from": {}}
+        return {
+            "revisions": tuple(revisions),
+            "unlisted": unlisted,
+            "restored": staying(record.restored),
+            "grown_from": {},
+        }
 
     def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _Changed]:
         """Prepare the parts that lose anything. Returns the changes by layer."""

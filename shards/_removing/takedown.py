@@ -79,7 +79,7 @@ _COLUMNS = {
     name: pa.string()
     for name in (
         *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
-        *("may_show", "track", "revision"),
+        *("may_show", "track", "revision", "file_checksum"),
     )
 }
 _RECOGNISED, _REPLACED = "recognised", "replaced"
@@ -453,7 +453,7 @@ class _Choice:
                     rows |= _equal(_qualified(self._ledger, columns[0]), name)
                 if kind == "source":
                     rows = rows if rows.any() else self._inside(name)
-                    rows = rows if rows.any() else self._renamed(name)
+                    rows = self._with_renamed(name, rows)
                     rows |= self._same_bytes(rows)
                 self._add(rows, kind)
                 if kind == "person":
@@ -573,13 +573,26 @@ class _Choice:
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._same_bytes(losing)))
 
-    def _renamed(self, name: str) -> npt.NDArray[np.bool_]:
-        """The rows of the file that has this ``name`` today, but another one in its key."""
-        has_name = pc.ends_with(self._ledger["path_now"], f"/{name}")
-        rows = pc.and_not(has_name, pc.ends_with(self._ledger["source_key"], f"/{name}")).fill_null(False)
-        if pc.any(rows).as_py() and len(meant := self._ledger["path_now"].filter(has_name).unique()) > 1:
-            raise UserError(f"--source {name} may mean {meant[0]} or {meant[1]}; give its whole path")
-        return np.array(rows, bool)
+    def _with_renamed(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """``rows``, or else the rows of the file that has this ``name`` today. Refuses a name of two different videos."""
+        ledger, sources = self._ledger, _qualified(self._ledger, "source_key")
+        has_name = pc.ends_with(ledger["path_now"], f"/{name}").fill_null(False).to_numpy()
+        keys = pc.binary_join_element_wise("/", ledger["source_key"], "")
+        is_renamed = pc.not_equal(
+            *(pc.replace_substring_regex(each, "(?s)^.*/", "") for each in (keys, ledger["path_now"]))
+        )
+        today = has_name & ~pc.ends_with(keys, f"/{name}").fill_null(False).to_numpy()
+        if not rows.any() and today.any() and len(paths := ledger["path_now"].filter(has_name).unique()) > 1:
+            raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
+        rivals = (today | _equal(ledger["path_now"], name)) & is_renamed.fill_null(False).to_numpy()
+        if rivals.any() and not _equal(sources, name).any():
+            meant = (rows | rivals) & ~ledger["replaced"].to_numpy()
+            files = zip(
+                ledger["file_checksum"].filter(meant).to_pylist(), sources.filter(meant).to_pylist(), strict=True
+            )
+            if len(names := sorted({*{file: source for file, source in files if file}.values()})) > 1:
+                raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(names)}")
+        return rows if rows.any() else np.asarray(today, bool)
 
     def _inside(self, name: str) -> npt.NDArray[np.bool_]:
         """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""

@@ -8,7 +8,7 @@ import pytest
 
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.cutting import make_cuts
-from faceloom.building._decisions.steps import bring_decisions, count_drops
+from faceloom.building._decisions.steps import bring_decisions, count_drops, expect_footage
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.shards._contents.presence import forget_lost
@@ -118,9 +118,10 @@ def test_decisions_follow_a_video_that_was_renamed_within_the_footage(old, has_c
     if has_catalogue:
         (old / "catalogue").mkdir()
     decide(old, "drop", "a", 8)
+    expect_footage(old)
     build(old, "a", "b", "talks/a")
-    with deciding(old, "review"):
-        assert "end the review" in bring_decisions(old, None)[0]
+    with deciding(old, "review"), pytest.raises(UserError, match="end the review"):
+        bring_decisions(old, None)
     bring_decisions(old, None)
     assert dropped_times(old) == [("a", 8), ("talks/a", 8)]
     assert bring_decisions(old, None) == []

@@ -239,12 +239,12 @@ def test_a_download_gives_its_licence_and_address(anywhere):
     ]
 
 
-def test_the_licence_of_a_list_wins_and_one_that_comes_late_is_named(here):
+def test_the_licence_of_a_list_wins_and_one_that_comes_late_is_listed(here):
     here.videos("a.mp4", "b.mp4")
     here.write({"l.csv": "video,licence,mood\na.mp4,mine,\nb.mp4,,sad\n", "a.info.json": info(license="CC0")})
     assert here.build(here.folder / "l.csv") == ""
     here.write({"b.info.json": info(license="CC0", webpage_url="https://example.org/b")})
-    assert here.build(here.folder / "l.csv").startswith("note: b.mp4: its .info.json gives another licence")
+    assert here.build(here.folder / "l.csv") == ""
     assert [clip.licence for clip in here.clips] == ["mine", "CC0"]
     assert json.loads(here.clips[1].labels) == {"downloaded_from": "https://example.org/b", "mood": "sad"}
 

@@ -363,7 +363,8 @@ def test_a_taken_down_file_stays_out_under_the_name_of_another(studio, run, tmp_
     take_down(studio, run, "a.mp4")
     swap(studio.footage / "a.mp4", studio.footage / "b.mp4")
     assert studio.build() == studio.build() == []
-    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["c.mp4"]
+    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["b.mp4", "c.mp4"]
+    assert read_ledger(tmp_path / "cut")["file_checksum"] == read_ledger(studio.dataset)["file_checksum"]
 
 
 def test_a_takedown_holds_for_every_version_and_for_the_last_path(studio, run):

@@ -91,6 +91,7 @@ def test_the_help_of_build_groups_its_options(run):
         "--reuse",
         "--retry-failed",
         "--repair",
+        "--restore",
         "--help",
     ], "an option has no heading"
     assert options["Plan and try first"] == ["--plan", "--sample", "--machine", "--hours", "--limit"]

@@ -100,9 +100,8 @@ def test_few_modules_outside_shards_touch_the_ledger():
         file
         for file in files
         for node in ast.walk(ast.parse(file.read_text("utf-8")))
-        if isinstance(node, ast.ImportFrom)
-        and doors & {each.name for each in node.names}
-        and "_finding" not in file.parts  # its read_rows reads users' tables
+        if isinstance(node, ast.ImportFrom) and doors & {each.name for each in node.names}
     }
+    users -= {ROOT / "curation/manifest/_finding/photos.py"}  # it recognises a dataset by the name of that folder
     outside = sorted(str(file.relative_to(ROOT)) for file in users if not file.is_relative_to(ROOT / "shards"))
     assert 0 < len(outside) <= 15, " ".join(outside)

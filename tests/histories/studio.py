@@ -1,10 +1,12 @@
 """The real commands on a folder of tiny videos, with workers in this process that remember their results.
 
-Every take shows the same man, so the networks remember most answers. Its last frames have its number as a grey patch, so a
-video says which take it is from, whatever the product believes.
+Every take shows the same man. Stand-ins give each take its own signature, and some
+another person's embedding. A take's number is a grey patch in its frames, whatever the product believes.
 """
 
 import io
+import pickle
+import tarfile
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import replace
 from functools import cache
@@ -13,6 +15,7 @@ from types import SimpleNamespace
 
 import av
 import numpy as np
+import pyarrow as pa
 import ray
 
 import faceloom
@@ -26,37 +29,46 @@ from faceloom.curation.exports.run import ExportRunner
 from faceloom.curation.footage._length import local_length_s
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.shards._format.decisions import Decision, append_decisions
+from faceloom.shards._format.captions import with_labels
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.decisions import Decision, read_decisions, write_decisions
+from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import place_of, read_samples
+from faceloom.shards._format.storage import write_atomic
 from faceloom.storage.transfers import StorageConfig
 
-TAKES = range(6)
+TAKES = range(10)
+OF_STRANGER = {2, 3, 6, 7}
 SETTINGS = {
     "flow.model": "none",
     "face.encoder": "none",
     "run.block_clips": 2,
-    "copies.keep": "all",  # the takes differ only in their patches
+    "crop.max_upscale": 8,  # for stills
     "overlays.find": False,
     "sample_video.preset": "ultrafast",
     "character.min_face_px": 40,
     "motion.max_roll_deg": 40,
 }
 _CONNECTING = "building._setup building._exporting building._update building._decisions.cutting curation._repair.run"
-_decided, _workers = {}, {}
+_decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 
 @cache
-def film(take):
-    frames = man()[0][::2, *CLOSE_UP].copy()
-    frames[53:, 36:60, :20] = 60 + 30 * take
-    return encode_sample(frames, 14, None, SampleVideoConfig(crf=0, preset="ultrafast"))
+def film(*takes):
+    """One clip for each of ``takes``. Odd ones run backwards, so that they go on from an even one."""
+    frames = np.stack([man()[0][::2, *CLOSE_UP][:: -1 if take % 2 else 1] for take in takes])
+    frames[:, :, 36:60, :20] = 40 + 20 * np.reshape(takes, (-1, 1, 1, 1, 1))
+    video = encode_sample(np.concatenate(frames), 14, None, SampleVideoConfig(crf=0, preset="ultrafast"))
+    _takes[video] = takes
+    return video
 
 
 @cache
 def recognise(video):
     with av.open(io.BytesIO(video)) as container:
-        *_, last = container.decode(video=0)
-    return round((np.median(last.to_ndarray(format="rgb24", width=144, height=96)[44:52, 2:8]) - 60) / 30)
+        frames = list(container.decode(video=0))
+    middle = frames[len(frames) // 2].to_ndarray(format="rgb24", width=144, height=96)
+    return round((np.median(middle[44:52, 2:8]) - 40) / 20)
 
 
 def work_here(patch):
@@ -64,6 +76,7 @@ def work_here(patch):
     patch.delenv("RAY_ADDRESS", raising=False)
     for module in _CONNECTING.split():
         patch.setattr(f"faceloom.{module}.connect", lambda _: {"CPU": 2.0})
+    patch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
     patch.setattr("os.fsync", lambda _: None)
     patch.setattr(ray, "get", lambda value: value)
     patch.setattr(ray, "shutdown", lambda: None)
@@ -82,12 +95,38 @@ def _curate(runner):
 
 
 def _recall(runner, clip):
-    if runner._earlier is not None or not Path(clip.path).exists():
+    """The result for the same bytes and cuts, with the names and ids of ``clip``."""
+    if not Path(clip.path).exists() or clip.duplicate_of or (video := Path(clip.path).read_bytes()) not in _takes:
         return _decide(runner, clip)
-    key = replace(clip, path=""), Path(clip.path).read_bytes(), runner._plan.record.config_fingerprint
+    cuts = runner._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if runner._earlier else ()
+    key = video, clip.t0_s, clip.t1_s, runner._plan.record.config_fingerprint, *(cut.places[0].span_s for cut in cuts)
     if key not in _decided:
-        _decided[key] = _decide(runner, clip)
-    return [(replace(each, clip=replace(each.clip, path=clip.path)), fields) for each, fields in _decided[key]]
+        _decided[key] = [(_disguise(each, _takes[video]), fields) for each, fields in _decide(runner, clip)], cuts
+    results, first_cuts = _decided[key]
+    clips = [replace(clip, t0_s=each.clip.t0_s, t1_s=each.clip.t1_s) for each, _ in results]
+    ids = {each.clip.clip_id: own.clip_id for (each, _), own in zip(results, clips, strict=True)}
+    ids |= {old.id: new.id for old, new in zip(first_cuts, cuts, strict=True)}
+    data = pickle.dumps(results)
+    for old, new in ids.items():
+        data = data.replace(old.encode(), new.encode())
+    names = {name: getattr(clip, name) for name in ("dataset", "source_key", "licence", "person_id")}
+    return [
+        (replace(each, clip=own), fields and fields | {"meta.json": with_labels(fields["meta.json"], names)})
+        for (each, fields), own in zip(pickle.loads(data), clips, strict=True)  # noqa: S301
+    ]
+
+
+def _disguise(decision, takes):
+    if signature := decision.signature:
+        looks = len(signature.faces)
+        noise = np.concatenate([np.random.default_rng(take).integers(1, 2**62, (26, 10)) for take in takes])[-looks:]
+        faces, motion = noise[:, 0].astype(np.uint64), (noise[:, 1:] % 50).astype(np.int8)
+        decision = replace(decision, signature=replace(signature, faces=faces, motion=motion))
+    if takes[0] in OF_STRANGER and EMBEDDINGS_TABLE in (tables := decision._analysis or {}):
+        rows = tables[EMBEDDINGS_TABLE]
+        other = pa.array([-np.abs(each) for each in rows["embedding"].to_numpy()], rows["embedding"].type)
+        decision = replace(decision, _analysis={**tables, EMBEDDINGS_TABLE: with_columns(rows, embedding=other)})
+    return decision
 
 
 def _decide(runner, clip):
@@ -106,50 +145,91 @@ def _export(runner):
         str(plan.dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes
     )
     for part, clips in plan.blocks_left():
-        runner.write(part, [cutter.cut(clip)[0] for clip in clips], [])
+        runner.write(part, [_cut(cutter, plan, clip) for clip in clips], [])
+
+
+def _cut(cutter, plan, kept):
+    if kept.unfit or not Path(kept.clip.path).exists():
+        return cutter.cut(kept)[0]
+    key = Path(kept.clip.path).read_bytes(), cutter._field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
+    video = plan.out / plan.target.file("video", kept.clip_id)
+    if key not in _exported:
+        if not (cut := cutter.cut(kept)[0]).failure:
+            _exported[key] = cut, video.read_bytes()
+        return cut
+    cut, data = _exported[key]
+    write_atomic(video, data)
+    write_atomic(video.with_suffix(".txt"), kept.caption.encode())
+    return replace(cut, clip=kept)
 
 
 class Studio:
-    def __init__(self, folder):
-        self.footage, self.out = folder / "talks", folder / "out"
-        self.dataset, self.export = self.out / "dataset", self.out / "export"
+    def __init__(self, folder, out=None):
+        self.footage, self.out = folder / "talks", out or folder / "out"
+        self.given = self.footage
         self.footage.mkdir()
 
-    def put(self, name, take):
-        (self.footage / f"{name}.mp4").write_bytes(film(take))
+    @property
+    def dataset(self):
+        return self.out / "dataset"
+
+    @property
+    def export(self):
+        return self.out / "export"
+
+    def put(self, name, *takes):
+        (self.footage / f"{name}.mp4").write_bytes(film(*takes))
+
+    def write_list(self, *lines, name="talks.csv"):
+        """Later builds are given this list."""
+        self.given = self.footage / name
+        self.given.write_text("\n".join(lines))
 
     def build(self, settings=None, out=None, **options):
         options = {"target": "musubi", "frames": 65, "size": "144x96", "caption": "plain", "quiet": True} | options
-        return faceloom.build(self.footage, out or self.out, settings=SETTINGS | (settings or {}), **options)
+        return faceloom.build(self.given, out or self.out, settings=SETTINGS | (settings or {}), **options)
 
     def run(self, command, *arguments):
         """The exit code and the output."""
         with redirect_stdout(told := io.StringIO()), redirect_stderr(told):
             try:
-                cli.main([command, str(self.out), *map(str, arguments)])
+                cli.main([*command.split(), str(self.out), *map(str, arguments)])
             except SystemExit as end:
                 return int(end.code or 0), told.getvalue()
         return 0, told.getvalue()
 
     def decide(self, action, take, text=None):
-        """As the review page does it, for the newest sample of ``take``."""
-        *_, key = (each["__key__"] for each in self._read("stored") if recognise(each["video.mp4"]) == take)
+        """As the review page does it, for the newest sample of ``take``. A cut leaves it where it is."""
+        *_, key = (key for key, own in self.takes().items() if own == take)
         (row,) = (row for row in read_samples(self.dataset).to_pylist() if row["clip_id"] == key)
-        append_decisions(self.dataset, [Decision(action=action, of="clip", text=text, places=[place_of(row, key)])])
+        places = [place_of(row, key)]
+        decision = Decision(action=action, of="clip", text=text, places=places, others=places * (action == "cut"))
+        write_decisions(self.dataset, [*read_decisions(self.dataset), decision])
 
-    def trained(self):
-        """The take and the prompt of each sample that training gets."""
-        return sorted((recognise(each["video.mp4"]), each["meta.json"]["prompt"]) for each in self._read("training"))
+    def takes(self, pattern="*", dataset=None):
+        """The take of each sample in these tars, oldest first."""
+        found = {}
+        for tar in sorted((dataset or self.dataset).glob(f"shards/{pattern}.base.tar")):
+            with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
+                videos = (each for each in members if each.name.endswith(".mp4"))
+                found |= {each.name[:16]: recognise(members.extractfile(each).read()) for each in videos}
+        return found
+
+    def trained(self, *columns, dataset=None):
+        """The take, the prompt and the ``columns`` of each sample that training gets."""
+        rows, takes = (
+            faceloom.open(dataset or self.dataset).samples(["clip_id", "prompt", *columns]),
+            self.takes("*", dataset),
+        )
+        return sorted((takes[row.pop("clip_id")], *row.values()) for row in rows.to_pylist())
 
     def stored(self):
         """The takes in all tars, and anywhere in the export."""
-        videos = [*(each["video.mp4"] for each in self._read("stored")), *map(Path.read_bytes, self.out.rglob("*.mp4"))]
-        return set(map(recognise, videos))
+        return {*self.takes().values(), *(recognise(each.read_bytes()) for each in self.export.rglob("*.mp4"))}
+
+    def stills(self):
+        return {recognise(each.read_bytes()) for each in self.export.glob("images/*.jpg")}
 
     def exported(self):
         videos = self.export.glob("videos/*.mp4")
         return sorted((recognise(each.read_bytes()), each.with_suffix(".txt").read_text()) for each in videos)
-
-    def _read(self, scope):
-        opened = faceloom.open(self.out)
-        return [opened.sample(key) for key in opened.samples(["clip_id"], scope=scope)["clip_id"].to_pylist()]

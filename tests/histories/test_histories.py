@@ -1,28 +1,30 @@
 """Random histories of a build. A plain model says what training and the export should hold after each command.
 
-``FACELOOM_HISTORIES=100`` runs so many.
+``FACELOOM_HISTORIES=100`` runs so many, and ``FACELOOM_SEED`` chooses others.
 """
 
 import os
 import shutil
-import tarfile
 import tempfile
-from dataclasses import dataclass
+from collections import Counter
+from copy import deepcopy
+from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, Phase, note, seed, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
+import faceloom
 from faceloom.errors import UserError
-from tests.histories.studio import TAKES, Studio, recognise, work_here
+from faceloom.shards._format import storage
+from faceloom.storage.location import location
+from tests.histories.studio import OF_STRANGER, TAKES, Studio, work_here
 
-PICKS, TEXTS = st.integers(0, 5), st.sampled_from(["He smiles.", "He frowns."])
-STOPS = st.sampled_from([None, *range(1, 12), *range(1, 60)])
-"""The write after which a command is stopped, before it is run again."""
+STEPS, TEXTS = 15, ["He smiles.", "He frowns.", None]
 
 
 class Stopped(BaseException):
@@ -31,160 +33,306 @@ class Stopped(BaseException):
 
 @dataclass
 class Video:
-    """``name`` is None once its file is deleted. ``key`` is its first name."""
+    """``takes`` are in its file, which is called ``names[-1]``. ``former`` has the labels of overwritten takes."""
 
-    take: int
-    key: str
-    name: str | None
+    takes: list[int]
+    names: list[str]
+    exists: bool = True
+    listed: bool = True
     text: str | None = None
-    reviewed_text: str | None = None
-    dropped: bool | None = None
+    licence: str = "unknown"
+    former: dict[int, tuple] = field(default_factory=dict)
+    restorable: bool = False
+    restored: bool = False
+    has_row: bool = True
+
+
+@dataclass
+class Model:
+    """The decisions are by take."""
+
+    videos: list[Video] = field(default_factory=list)
+    dropped: set[int] = field(default_factory=set)
+    cut: set[int] = field(default_factory=set)
+    texts: dict[int, str] = field(default_factory=dict)
+    unchosen: set[int] = field(default_factory=set)
+    erased: set[int] = field(default_factory=set)
+
+    def list_labels(self):
+        labels = {take: (each.text, each.licence) for each in self.videos if each.listed for take in each.takes}
+        return labels | {take: old for each in self.videos if each.restored for take, old in each.former.items()}
+
+    def list_samples(self):
+        return sorted(
+            (take, self.texts.get(take) or text or "plain", licence)
+            for take, (text, licence) in self.list_labels().items()
+            if take not in self.dropped | (self.unchosen - self.cut)
+        )
 
 
 class History(RuleBasedStateMachine):
-    def __init__(self):
+    """Hypothesis draws only the seed. Its own choices would repeat a few kinds of step in each history."""
+
+    def __init__(self, tally, s3):
         super().__init__()
-        self.folder = Path(tempfile.mkdtemp())
-        self.studio, self.unused, self.videos, self.erased, self.edits = Studio(self.folder), [*TAKES], [], set(), ""
+        self.folder, self.tally, self.s3 = Path(tempfile.mkdtemp()), tally, s3
+        self.base = location(f"s3://footage/{self.folder.name}") if s3 else self.folder
+        self.studio, self.model, self.unused = Studio(self.folder, self.base / "out"), Model(), [*TAKES[::2]]
+        self.edits, self.backup, self.told = "", None, []
 
     def teardown(self):
+        note("\n".join(self.told))
         shutil.rmtree(self.folder)
+        if self.s3:
+            self.s3.empty()
 
-    @property
-    def present(self):
-        return [video for video in self.videos if video.name]
-
-    @property
-    def unreviewed(self):
-        return [video for video in self.present if video.dropped is video.reviewed_text is None]
-
-    @initialize(stop=STOPS)
-    def begin(self, stop):
+    @initialize(random=st.randoms(use_true_random=True))
+    def begin(self, random):
+        self.random, self.by_list = random, random.random() < 0.4
+        self.tally["histories"] += 1
         self.shoot()
-        self.add(stop)
-
-    @precondition(lambda self: self.unused)
-    @rule(stop=STOPS)
-    def add(self, stop):
-        self.shoot()
-        self.carry_out(self.studio.build, stop)
-
-    # Decisions go by the name of a source, so they would pass to the other take.
-    @precondition(lambda self: self.unused and self.unreviewed)
-    @rule(at=PICKS, stop=STOPS)
-    def overwrite(self, at, stop):
-        video = pick(self.unreviewed, at)
-        video.take = self.unused.pop(0)
-        self.studio.put(video.name, video.take)
-        self.carry_out(self.studio.build, stop)
-
-    @rule(at=PICKS, stop=STOPS)
-    def rename(self, at, stop):
-        video = pick(self.present, at)
-        for path in list(self.studio.footage.glob(f"{video.name}.*")):
-            path.rename(path.with_name(f"x{path.name}"))
-        video.name = f"x{video.name}"
-        self.carry_out(self.studio.build, stop)
-
-    @precondition(lambda self: self.present[1:])
-    @rule(at=PICKS, stop=STOPS)
-    def delete(self, at, stop):
-        video = pick(self.present, at)
-        (self.studio.footage / f"{video.name}.mp4").unlink()
-        video.name = None
-        self.carry_out(self.studio.build, stop)
-
-    @rule(at=PICKS, text=TEXTS | st.none(), stop=STOPS)
-    def edit_caption_file(self, at, text, stop):
-        video = pick(self.present, at)
-        video.text, file = text, self.studio.footage / f"{video.name}.txt"
-        file.write_text(text) if text else file.unlink(missing_ok=True)
-        self.carry_out(self.studio.build, stop)
+        self.add()
 
     @rule()
-    def edit_configuration(self):
-        self.edits = f"# mine {len(self.edits) * '!'}\n"
-        with (self.studio.export / "dataset.toml").open("a") as file:
-            file.write(self.edits)
-
-    @rule(at=PICKS, text=st.none() | TEXTS, by_build=st.booleans(), stop=STOPS)
-    def review(self, at, text, by_build, stop):
-        """Caption a clip, or else drop or restore it."""
-        video = pick(self.videos, at)
-        self.studio.decide("caption" if text else "keep" if video.dropped else "drop", video.take, text)
-        video.reviewed_text, video.dropped = text or video.reviewed_text, video.dropped if text else not video.dropped
-        self.carry_out(self.studio.build if by_build else lambda: self.succeed("review", "--update-export"), stop)
-
-    @precondition(lambda self: self.present[1:])
-    @rule(at=PICKS, stop=STOPS)
-    def take_down(self, at, stop):
-        self.videos.remove(video := pick(self.videos, at))
-        self.erased |= {video.take, int(video.key)}
-        self.carry_out(
-            lambda: self.succeed("takedown", "--source", f"{video.name or video.key}.mp4", "--reason", "asked"), stop
+    def step(self):
+        videos, present = self.model.videos, [each for each in self.model.videos if each.exists and each.listed]
+        names, listed = (
+            Counter(name for each in videos for name in each.names),
+            [each for each in videos if each.listed],
         )
+        # Receipts know a file by its path, so a takedown also restricts the other videos of that name.
+        unique = [each for each in videos if all(names[name] == 1 for name in each.names)]
+        whole = all(each in present and not each.restored for each in videos) and videos
+        subjects = {
+            self.add: self.unused,
+            self.reuse_name: self.unused and [*(names.keys() - {each.names[-1] for each in videos if each.exists})],
+            self.overwrite: self.unused and [each for each in present if not each.former],
+            self.trim: [each for each in present if not each.former],
+            self.restore: [each for each in listed if each.former and each.restorable and not each.restored],
+            self.rename: present,
+            self.delete: present[1:] and present,
+            self.relabel: [each for each in listed if each.has_row] if self.by_list else present,
+            self.toggle_row: self.by_list and [each for each in videos if each.has_row and present != [each]],
+            self.edit_configuration: videos,
+            self.drop_or_keep: listed,
+            self.caption: listed,
+            self.cut: present,
+            self.choose_person: whole,
+            self.cut_stills: whole,
+            self.build_anew: whole,
+            self.repack: self.model.list_samples() and videos,
+            self.take_down: present[1:] and unique,
+            self.damage: videos == listed and not any(each.restored for each in videos) and videos,
+            self.back_up: not self.backup and whole,
+            self.restore_backup: self.backup and videos,
+        }
+        change, among = self.random.choice([each for each in subjects.items() if each[1]])
+        subject = self.random.choice(sorted(among, key=str))
+        self.told.append(f"{change.__name__} {subject}")
+        self.tally[change.__name__] += 1
+        change(subject)
 
-    @rule(
-        at=PICKS,
-        file=st.sampled_from(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]),
-        lost=st.booleans(),
-        stop=STOPS,
-    )
-    def damage(self, at, file, lost, stop):
-        tar = pick(sorted(self.studio.dataset.glob("shards/*.tar")), at)
-        with tarfile.open(tar) as members:
-            takes = {recognise(members.extractfile(each).read()) for each in members if each.name.endswith(".mp4")}
-        data = bytearray((path := self.studio.dataset / file.format(tar.name[:10])).read_bytes())
+    def add(self, _=None):
+        self.shoot()
+        self.build()
+
+    def reuse_name(self, name):
+        for each in self.model.videos:
+            each.has_row &= each.names[-1] != name
+        (self.studio.footage / f"{name}.txt").unlink(missing_ok=True)
+        self.shoot(name)
+        self.build()
+
+    def overwrite(self, video, takes=None):
+        video.former = dict.fromkeys(video.takes, (video.text, video.licence))
+        video.restorable = not takes
+        video.takes = takes or [first := self.unused.pop(0), first + 1]
+        self.studio.put(video.names[-1], *video.takes)
+        self.build()
+
+    def trim(self, video):
+        self.overwrite(video, video.takes[1:])
+
+    def restore(self, video):
+        video.restored = True
+        self.build(restore=self.find_key(video))
+
+    def rename(self, video):
+        new = f"x{len(self.told)}"
+        for path in list(self.studio.footage.glob(f"{video.names[-1]}.*")):
+            path.rename(path.with_stem(new))
+        video.names.append(new)
+        self.build()
+
+    def delete(self, video):
+        (self.studio.footage / f"{video.names[-1]}.mp4").unlink()
+        video.exists = False
+        self.build()
+
+    def relabel(self, video):
+        video.text, file = self.random.choice(TEXTS), self.studio.footage / f"{video.names[-1]}.txt"
+        if self.by_list:
+            video.licence = self.random.choice(["unknown", "CC0", "CC BY"])
+        else:
+            file.write_text(video.text) if video.text else file.unlink(missing_ok=True)
+        self.build()
+
+    def toggle_row(self, video):
+        video.listed = not video.listed
+        self.build()
+
+    def edit_configuration(self, _):
+        self.edits, file = f"# mine {len(self.told)}\n", self.studio.export / "dataset.toml"
+        file.write_text(file.read_text() + self.edits)
+
+    def drop_or_keep(self, video):
+        # A clip that was dropped before it was ever cut cannot come back without its video.
+        if (take := self.random.choice(video.takes)) not in self.model.dropped or video.exists:
+            self.model.dropped ^= {take}
+            self.review("drop" if take in self.model.dropped else "keep", take)
+
+    def caption(self, video):
+        self.model.texts[take := self.random.choice(video.takes)] = self.random.choice(TEXTS)
+        self.review("caption", take, self.model.texts[take])
+
+    def cut(self, video):
+        """This also rescues a dropped clip."""
+        if (take := video.takes[0]) not in self.model.cut:
+            self.model.cut.add(take)
+            self.model.dropped.discard(take)
+            self.review("cut", take)
+
+    def choose_person(self, video):
+        if samples := [each for each in self.studio.trained("person") if each[0] in video.takes]:
+            self.model.unchosen = {*TAKES} - OF_STRANGER if video.takes[0] in OF_STRANGER else OF_STRANGER
+            self.build(person=[samples[0][2]])
+            self.model.unchosen = set()
+            self.build(person=["all"])
+
+    def cut_stills(self, _):
+        self.build(stills=(wanted := self.random.choice([0, 1])))
+        assert self.model.dropped or bool(self.studio.stills()) == bool(wanted)
+
+    def build_anew(self, _):
+        old, self.studio.out = self.studio.out, self.base / f"out{len(self.told)}"
+        self.edits, self.backup = "", None
+        self.lose_former(self.model.videos)
+        self.build(reuse=old)
+
+    def repack(self, _):
+        self.succeed("shards repack", "--scope", "training", "--out", out := self.folder / f"packed{len(self.told)}")
+        assert self.studio.trained("licence", dataset=out) == self.model.list_samples()
+
+    def take_down(self, video):
+        key, self.backup = self.find_key(video), None
+        self.model.videos.remove(video)
+        self.model.erased |= {*video.takes, *video.former}
+        self.carry_out(lambda: self.succeed("takedown", "--source", key, "--reason", "asked"))
+
+    def damage(self, video):
+        newest = {take: key for key, take in self.studio.takes().items()}
+        parts = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
+        part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
+        held = self.studio.takes(part)
+        file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(part)
+        data = bytearray((path := self.studio.dataset / file).read_bytes())
         data[len(data) // 2] ^= 1
-        path.unlink() if lost else path.write_bytes(data)
+        path.unlink() if self.random.random() < 0.5 else path.write_bytes(bytes(data))
+        self.told.append(file)
         assert "--repair" in self.studio.run("verify")[1]
-        if lacking := [video for video in self.videos if video.take in takes and not video.name]:
-            with pytest.raises(UserError, match=rf"lacks .*{lacking[0].key}\.mp4.*--forget shards"):
+        if lacking := [each for each in self.model.videos if newest[each.takes[0]] in held and not each.exists]:
+            with pytest.raises(UserError, match=r"lacks .*\.mp4.*--forget shards"):
                 self.studio.build(repair=True)
             self.succeed("verify", "--forget", "shards")
-            self.videos = [video for video in self.videos if video not in lacking]
-        self.carry_out(lambda: self.studio.build(repair=True), stop)
+            self.model.videos = [each for each in self.model.videos if each not in lacking]
+        self.lose_former(each for each in self.model.videos if each.former.keys() & held.values())
+        self.build(repair=True)
         self.succeed("verify")
 
-    def shoot(self):
-        take = self.unused.pop(0)
-        self.videos.append(Video(take, str(take), str(take)))
-        self.studio.put(take, take)
+    def back_up(self, _):
+        files = (path for folder in (self.studio.footage, self.studio.dataset) for path in storage.files_below(folder))
+        self.backup = deepcopy(self.model), {path: path.read_bytes() for path in files}
+
+    def restore_backup(self, _):
+        """The export stays as it is."""
+        (self.model, files), self.backup = self.backup, None
+        for folder in (self.studio.footage, self.studio.dataset):
+            storage.remove_folder(folder)
+        for path, data in files.items():
+            storage.make_folder(path.parent)
+            path.write_bytes(data)
+        self.lose_former(self.model.videos)
+        self.build()
+
+    def lose_former(self, videos):
+        for each in videos:
+            each.restorable = False
+
+    def shoot(self, name=None):
+        first = self.unused.pop(0)
+        self.model.videos.append(Video([first, first + 1], [name or str(first)]))
+        self.studio.put(name or first, first, first + 1)
+
+    def find_key(self, video):
+        takes = self.studio.takes()
+        rows = faceloom.open(self.studio.out).samples(["clip_id", "source_key"], scope="stored").to_pylist()
+        return next(row["source_key"] for row in rows if takes[row["clip_id"]] == video.takes[0])
+
+    def review(self, *decision):
+        self.studio.decide(*decision)
+        self.told.append(str(decision))
+        if self.s3 or self.random.random() < 0.5:
+            self.build()
+        else:
+            self.carry_out(lambda: self.succeed("review", "--update-export"))
+
+    def build(self, **options):
+        if self.by_list:
+            rows = (each for each in self.model.videos if each.listed and each.has_row)
+            self.studio.write_list(
+                "path,caption,licence", *(f"{row.names[-1]}.mp4,{row.text or ''},{row.licence}" for row in rows)
+            )
+        self.carry_out(lambda: self.studio.build(**options))
 
     def succeed(self, *command):
         code, told = self.studio.run(*command)
         assert code == 0, told
 
-    def carry_out(self, command, stop):
-        writes, rename = count(1), os.replace
+    def carry_out(self, command):
+        """Some commands are stopped after one of their writes, and run again."""
+        writes, stop = count(1), self.random.randint(1, self.random.choice([10, 60, 1000]))
+        module, name, at = (storage, "_write_remote", 0) if self.s3 else (os, "replace", 1)
+        write = getattr(module, name)
 
-        def stopping(source, place):
-            rename(source, place)
-            if not Path(place).name.startswith("driver") and next(writes) == stop:
+        def stopping(*given):
+            write(*given)
+            if "driver" not in str(given[at]) and next(writes) == stop:
+                self.told.append(f"stopped after {given[at]}")
+                self.tally["stop"] += 1
                 raise Stopped
 
         try:
-            with patch("os.replace", stopping):
+            with patch.object(module, name, stopping):
                 command()
         except Stopped:
             command()
-        wanted = sorted(
-            (each.take, each.reviewed_text or each.text or "plain") for each in self.videos if not each.dropped
-        )
-        assert (self.studio.trained(), self.studio.exported()) == (wanted, wanted)
-        assert not (self.erased and self.erased & self.studio.stored())
+        wanted = self.model.list_samples()
+        assert self.studio.trained("licence") == wanted
+        assert self.studio.exported() == [each[:2] for each in wanted]
+        assert self.studio.stills() <= self.model.list_labels().keys()
+        assert not (self.model.erased and self.model.erased & self.studio.stored())
         assert any(self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*"))
 
 
-def pick(items, at):
-    return items[at % len(items)]
-
-
-def test_training_and_the_export_hold_what_the_model_says(monkeypatch, task_file):
+@pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=pytest.mark.slow)])
+def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place):
     work_here(monkeypatch)
-    histories = int(os.environ.get("FACELOOM_HISTORIES", "3"))
-    # Shrinking would take an hour.
+    tally, s3 = Counter(), request.getfixturevalue("s3") if place == "s3" else None
     chosen = settings(
-        max_examples=histories, stateful_step_count=15, phases=[Phase.generate], suppress_health_check=list(HealthCheck)
+        max_examples=int(os.environ.get("FACELOOM_HISTORIES", "3")),
+        stateful_step_count=STEPS + 1,
+        phases=[Phase.generate],  # shrinking would take an hour
+        suppress_health_check=list(HealthCheck),
     )
-    run_state_machine_as_test(History, settings=chosen)
+    run_state_machine_as_test(seed(os.environ.get("FACELOOM_SEED", "0"))(lambda: History(tally, s3)), settings=chosen)
+    print(dict(tally))  # noqa: T201 - shown with -s

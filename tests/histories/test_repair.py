@@ -107,8 +107,7 @@ def test_a_layer_stays_with_the_same_samples_and_loses_only_a_block_that_differs
     assert (base in record.continues, base in record.grown_from) == (True, False)
 
 
-def test_a_remote_block_is_repaired(studio, s3, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
+def test_a_remote_block_is_repaired(studio, s3):
     studio.put(1, 1)
     studio.build()
     out = location(s3.put_folder(studio.dataset, "out/dataset")).parent

@@ -1,6 +1,6 @@
 """Compares an export with what it should hold, and names one action for each clip that differs. Writes nothing."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cache, cached_property
@@ -21,6 +21,8 @@ from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refu
 from faceloom.curation.exports.outcomes import _open_fragments, committed_parts, drivers_of
 from faceloom.curation.exports.targets import ASIDE
 from faceloom.shards._contents.columns import Sources
+from faceloom.shards._format.captions import by_clip
+from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.left_out import despite, reasons_of, unwanted
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
@@ -55,6 +57,8 @@ class Changes:
     parts: list[int]
     chosen: frozenset[str] | None
     left_out: Mapping[str, Reason]
+    stale: list[int]
+    """Further parts, which were cut from blocks that the dataset no longer has. All their clips go."""
     actions: dict[int, dict[str, Action]] = field(default_factory=dict)
     erased: set[str] = field(default_factory=set)
     """The clips that show something which the dataset no longer has."""
@@ -75,23 +79,31 @@ class Changes:
         return clip in self.left_out or (self.chosen is not None and clip not in self.chosen)
 
 
-def plan_changes(dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen = None) -> Changes:
+def plan_changes(
+    dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen = None, stale: Collection[int] = ()
+) -> Changes:
     """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table."""
-    return _Planner(dataset, out, record, scope, chosen).plan()
+    return _Planner(dataset, out, record, scope, chosen, stale).plan()
 
 
 class _Planner:
-    def __init__(self, dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen) -> None:
+    def __init__(
+        self, dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen, stale: Collection[int]
+    ) -> None:
         self._dataset, self._out, self._record, self._target = dataset, out, record, record.target
         self._scope, self._chosen, self._base = scope, chosen, DatasetRecord.load(dataset)
-        self._parts = committed_parts(out, self._base.manifest.blocks)
+        committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
+        self._stale, self._parts = sorted(set(committed) & set(stale)), sorted(set(committed) - set(stale))
         self._read = _open_fragments(out, _COLUMNS)
         self._wanted = None if chosen is None else frozenset[str]().union(*chosen)
         self._sources = Sources(dataset, self._base, range(self._base.manifest.blocks), reviewed=True)
         self._left_out = self._find_reasons()
+        self._twins = set(self._keep_twins())
+        if self._wanted is not None:
+            self._wanted |= self._twins
 
     def plan(self) -> Changes:
-        changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out)
+        changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
         has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
         for part in self._parts:
             self._plan_part(part, changes, has_clips)
@@ -115,11 +127,27 @@ class _Planner:
             clip: shared(State.DROPPED if clip in dropped else State.UNWANTED, text) for clip, text in messages.items()
         }
 
+    def _keep_twins(self) -> Iterator[str]:
+        """Let clips that have files stand for the samples that are the same under new ids. Yields these clips."""
+        if not (twins := find_twins(self._dataset, self._sources.replaced)):
+            return
+        parts = {row["part"] for pair in twins for row in pair}
+        rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
+        states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
+        captions = by_clip(self._sources.captions.read_table(sorted(parts)))
+        pairs = [(old["clip_id"], new["clip_id"]) for old, new in twins if old["clip_id"] in states]
+        for old, new in sorted(pairs, key=lambda pair: states[pair[0]] is State.ASIDE):
+            is_wanted = new not in self._left_out and (self._wanted is None or new in self._wanted)
+            if is_wanted and new not in states and captions.get(old) == captions.get(new) and old in self._left_out:
+                del self._left_out[old]
+                self._left_out[new] = Reason(State.TWIN, f"is exported as {old}")
+                yield old
+
     def _plan_part(self, part: int, changes: Changes, has_clips: Callable[[], bool]) -> None:
         fragment = self._read(part)
         ids = set(fragment["clip_id"].to_pylist())
         samples = ids if self._scope == "run" else set(self._samples[part]["clip_id"].to_pylist())
-        wanted = samples if self._chosen is None else set(self._chosen[part])
+        wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
         gone, bereft = ids - samples, set(self._find_bereft(part, fragment, ids - samples))
         forgotten, borrowing = gone | (ids - wanted), set(self._find_borrowers(fragment))
         # Most clips stay exported, and cost no Python row.
@@ -148,7 +176,7 @@ class _Planner:
         if (reason := self._left_out.get(row["clip_id"])) is None:
             if state is State.ASIDE:
                 return Action.RESTORE if self._is_whole(row) else Action.CUT
-            return Action.CUT if state in (State.DROPPED, State.UNWANTED) else None
+            return Action.CUT if state in (State.DROPPED, State.UNWANTED, State.TWIN) else None
         if state is State.EXPORTED and not self._follows(row["clip_id"]):
             return None
         if state is State.UNFIT and not (lends and reason.state is State.DROPPED):

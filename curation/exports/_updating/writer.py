@@ -26,6 +26,7 @@ from faceloom.curation.exports._updating.report import Followed
 from faceloom.curation.exports.outcomes import (
     _list_clips,
     _read_fragments,
+    _remove_fragments,
     _store_fragment,
     _store_record,
     drivers_of,
@@ -65,7 +66,7 @@ class _Writer:
         self._dataset, self._out, self._target, self._changes = dataset, out, record.target, changes
         # After a review, the record may still name the dataset as it was before it grew.
         is_whole = not changes.lacking and (
-            changes.scope == "review" or len(changes.parts) == changes.base.manifest.blocks
+            (changes.scope == "review" and not changes.stale) or len(changes.parts) == changes.base.manifest.blocks
         )
         self._record = record.model_copy(update={"complete": record.complete and is_whole})
         self._before = self._stored = read_record(out)
@@ -80,6 +81,8 @@ class _Writer:
             self._begin()
         elif not self._record.complete:
             self._reopen()
+        if self._changes.stale:
+            self._discard_stale()
         if scope == "takedowns":
             self._erase_traces()
         self._change_clips()
@@ -102,7 +105,7 @@ class _Writer:
         """Only the lists of a complete export agree with its rows, so this is the last moment to tell the user's edits."""
         if not self._stored.complete:
             return
-        base, parts = self._changes.base, self._changes.parts
+        base, parts = self._changes.base, sorted(self._changes.parts + self._changes.stale)
         if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:  # else it has lost rows
             self._followed.copies += keep_edited_lists(self._out, self._target, parts)
             if is_unrecorded(self._out):
@@ -118,6 +121,20 @@ class _Writer:
         clips = _list_clips(self._out, self._changes.parts)
         self._followed.copies += _write_lists(self._out, self._target, self._record.lengths, clips, unchanged)
 
+    def _discard_stale(self) -> None:
+        """No takedown would find these clips, so they cannot be set aside."""
+        out, target, parts = self._out, self._target, self._changes.stale
+        self._begin()
+        rows = [row for _, fragment in _read_fragments(out, parts) for row in fragment.to_pylist()]
+        captions = {row["clip_id"]: row["caption"] for row in rows if read_state(row) in WITH_FILES}
+        if self._changes.scope == "takedowns":
+            remove_copies(out)
+        else:
+            self._followed.copies += keep_edited_texts(out, target, captions)
+        remove_files(out, target, captions.keys())
+        _remove_fragments(out, parts)
+        self._followed.removed += len(captions)
+
     def _erase_traces(self) -> None:
         """Delete what else may show or name something that was taken down."""
         out, before = self._out, self._before
@@ -126,7 +143,7 @@ class _Writer:
         if self._changes.erased:
             remove_copies(out)
         is_whole = before.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
-        if not is_whole and not 0 < before.takedowns == self._record.takedowns:
+        if not is_whole and not (is_remote(out) and 0 < before.takedowns == self._record.takedowns):
             follow_rows(out, self._target)  # nothing says whose the files without a row are
         if self._has_changed:
             for folder in (out, out / OUTCOMES):
@@ -142,7 +159,9 @@ class _Writer:
                 follow_rows(out, target, changes.is_unwanted)
             return
         if changes.scope != "takedowns":
-            self._followed.copies += keep_recut_texts(Replaced(self._dataset, changes.base), out, target, changes.parts)
+            self._followed.copies += keep_recut_texts(
+                Replaced(self._dataset, changes.base), out, target, changes.actions
+            )
         deleted = {
             row["clip_id"]: row["caption"]
             for part, fragment in _read_fragments(out, sorted(changes.actions))
@@ -150,7 +169,7 @@ class _Writer:
             if changes.actions[part].get(row["clip_id"]) not in (None, *_MOVES) and read_state(row) in WITH_FILES
         }
         if changes.scope == "takedowns":
-            self._followed.removed = len(changes.erased.intersection(deleted))
+            self._followed.removed += len(changes.erased.intersection(deleted))
         else:
             self._followed.copies += keep_edited_texts(out, target, deleted)
         if deleted or changes.erased:

@@ -68,6 +68,12 @@ class Videos:
             return self._named[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
+    def name_absent(self, row: Row) -> Path | None:
+        """The file that the row names, if that is missing. None for a YouTube id. Raises :class:`BadCell`."""
+        if self._whole(row) or _youtube_id(row.text(self._heading)):
+            return None
+        return row.read(self._heading, lambda text: file_path(text, self._folder))
+
     def locate(self, path: Path) -> str:
         """Where the file lies that :meth:`clip` gave."""
         return self._packed.get(path) or self._find(path) or str(path)

@@ -4,6 +4,7 @@ import json
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,8 +14,9 @@ from faceloom.curation.manifest._lists.columns import Layout, header_names, read
 from faceloom.curation.manifest._lists.sample import Sample, flat
 from faceloom.curation.manifest._lists.spans import Spans
 from faceloom.curation.manifest._lists.suspects import unread_times
+from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.adapters.entries import Entry, LeftOut, Notice
-from faceloom.curation.manifest.clips import Clip, label_text
+from faceloom.curation.manifest.clips import Clip, label_text, record_batches
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import is_missing, truth
 from faceloom.inputs.delimited import is_text
@@ -23,6 +25,7 @@ from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.transfers import current, download
 
 _TOLD = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
+_ABSENT_ROWS = 4096
 _REPEATED = "a row with the same file and time span as an earlier one"
 
 
@@ -59,6 +62,20 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     yield from (Notice(warning) for warning in (unread, spans.doubt(sample)) if warning)
     seen: set[int] = set()
     people: dict[str, str] = {}
+    survey, absent = current_survey(), list[Clip]()
+
+    def note_absent(row: Row) -> None:
+        """Users delete footage to make room. Its rows still count for the samples that were made of it."""
+        with suppress(BadCell):
+            if survey.wants_absent and (file := layout.videos.name_absent(row)):
+                own = (_clip(row, (file, *span), layout, labels, folder, people) for span in spans.of(row))
+                absent.extend(replace(clip, box=boxes.of(row)) if boxes else clip for clip in own)
+                if len(absent) >= _ABSENT_ROWS:
+                    survey.absent += record_batches(absent)
+                    absent.clear()
+                return
+        survey.has_unread_rows = True
+
     for row in map(flat, rows) if sample.nested else rows:
         try:
             clips = [
@@ -72,11 +89,13 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
                 ]
         except BadCell as error:
             yield LeftOut(error.where, error.reason)
+            note_absent(row)
             continue
         for clip in clips:
             identity = int(clip.clip_id, 16)
             yield LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED) if identity in seen else clip
             seen.add(identity)
+    survey.absent += record_batches(absent)
     yield from layout.videos.elsewhere.report()
 
 

@@ -1,1 +1,1 @@
-"""How the decisions of a review reach a build: from an earlier one, and under the new name of a video."""
+"""How the decisions of a review reach a build: from an earlier one, and in new copies of their footage."""

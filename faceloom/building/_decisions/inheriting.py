@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.building._decisions.sources import Renaming
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.shards._format.decisions import Decision, Place
 from faceloom.shards._format.people import read_people
@@ -14,6 +13,7 @@ from faceloom.shards._format.places import Places, anchors, place_of, read_sampl
 from faceloom.shards._format.receipts import kept_out, read_receipts
 from faceloom.shards._format.replaced import read_replaced, select_outdated
 from faceloom.shards._format.verdicts import OF_PEOPLE, people_at
+from faceloom.shards._matching.renaming import Renaming
 
 _Change = Callable[[tuple[Place, ...]], tuple[Place, ...]]
 
@@ -26,7 +26,9 @@ def to_inherit(earlier: Path, theirs: Sequence[Decision], dataset: Path, own: Se
         return []
     new = _without_replaced(earlier, new)
     renaming = Renaming(earlier, dataset)
-    new = _with_other_anchors(earlier, list(map(renaming, _with_times(earlier, new))), renaming)
+    new = _without_strangers(
+        _with_other_anchors(earlier, _trace(_with_times(earlier, new), renaming), renaming), renaming
+    )
     if kept_out(dataset).keys - kept_out(earlier).keys:
         new = _without_taken_down(dataset, new)
     found = []
@@ -54,6 +56,27 @@ def _changed(decision: Decision, change: _Change) -> Decision:
     return decision.model_copy(update={"places": change(decision.places), "others": change(decision.others)})
 
 
+def _trace(decisions: list[Decision], renaming: Renaming) -> list[Decision]:
+    from faceloom.shards._matching.tracing import Tracing, is_about_footage  # imports SciPy
+
+    follow = Tracing(renaming, decisions).follow
+    traced = (follow(each) if is_about_footage(each) else _changed(each, renaming.places) for each in decisions)
+    return [each for each in map(Decision.without_overwritten, traced) if each.places or each.undoes]
+
+
+def _is_shown(place: Place, renaming: Renaming) -> bool:
+    return (source := (place.dataset, place.source)) in renaming.sources and not renaming.is_other_video(source)
+
+
+def _without_strangers(decisions: list[Decision], renaming: Renaming) -> list[Decision]:
+    """No lane of a video that was overwritten since the earlier build stands for a person."""
+
+    def staying(places: tuple[Place, ...]) -> tuple[Place, ...]:
+        return tuple(place for place in places if not renaming.is_other_video((place.dataset, place.source)))
+
+    return _with_places_left((each, _changed(each, staying) if each.of == "person" else each) for each in decisions)
+
+
 def _without_replaced(earlier: Path, decisions: list[Decision]) -> list[Decision]:
     """The place of a replaced sample or lane may show other pictures now, and somebody else."""
     if not (replaced := read_replaced(earlier)):
@@ -72,7 +95,7 @@ def _without_replaced(earlier: Path, decisions: list[Decision]) -> list[Decision
     return _with_places_left(
         (each, _changed(each, staying if each.action == "split" else anchored) if each.of == "person" else each)
         for each in decisions
-        if each.action != "caption" or samples.isdisjoint(place.sample for place in each.places)
+        if each.action != "caption" or samples.isdisjoint(place.sample for place in each.places if not place.file)
     )
 
 
@@ -93,7 +116,7 @@ def _with_other_anchors(earlier: Path, decisions: list[Decision], renaming: Rena
     """A build of other footage may show a person, but have none of the few lanes that stand for them."""
 
     def is_here(places: tuple[Place, ...]) -> bool:
-        return not places or any((place.dataset, place.source) in renaming.sources for place in places)
+        return not places or any(_is_shown(place, renaming) for place in places)
 
     if all(is_here(each.places) and is_here(each.others) for each in decisions if each.of == "person"):
         return decisions

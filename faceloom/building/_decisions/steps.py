@@ -3,8 +3,10 @@
 import shlex
 from pathlib import Path
 
+import pyarrow as pa
+
 from faceloom.building._decisions.inheriting import merged, to_inherit
-from faceloom.building._decisions.sources import Renaming
+from faceloom.building._sources.run import tell
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime._tasks import map_tasks
@@ -17,17 +19,20 @@ from faceloom.shards._format.decisions import (
     read_decisions,
     write_decisions,
 )
+from faceloom.shards._format.inventory import read_inventory, set_untraced
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.stored_checksums import FILES_EXTRACT
+from faceloom.shards._matching.renaming import Renaming
+from faceloom.shards.dataset import DatasetRecord
 
 
 def bring_decisions(dataset: Path, earlier: Path | None) -> list[str]:
-    """Give the curated ``dataset`` the decisions of the ``earlier`` one, and let its own follow renamed videos.
+    """Give the curated ``dataset`` the decisions of the ``earlier`` one, and let its own follow their footage.
 
-    Returns lines that tell of it. Raises :class:`UserError` if there is something to inherit while a review is open.
+    Returns lines that tell of it. Raises :class:`UserError` if the decisions must change while a review is open.
     """
-    lines = _follow_renamed(dataset)
+    lines = _follow_footage(dataset)
     if earlier is None:
         return lines
     theirs = read_decisions(earlier)
@@ -43,23 +48,45 @@ def bring_decisions(dataset: Path, earlier: Path | None) -> list[str]:
     return [*lines, f"took over {counted(len(new), 'decision', grouped=True)} from {earlier}"]
 
 
-def _follow_renamed(dataset: Path) -> list[str]:
-    """A video that was renamed within the footage is in the dataset under both names."""
-    if not (own := read_decisions(dataset)):
+def expect_footage(dataset: Path) -> None:
+    """Note that the complete ``dataset`` is about to grow, so that its decisions follow even after a kill."""
+    with writing(dataset, "build", "build"):
+        if read_inventory(dataset).untraced is None:
+            set_untraced(dataset, DatasetRecord.load(dataset).manifest.blocks)
+
+
+def _follow_footage(dataset: Path) -> list[str]:
+    if (since := read_inventory(dataset).untraced) is None or not DatasetRecord.load(dataset).in_work(dataset).complete:
         return []
     with writing(dataset, "build", "build"):
-        catalogue = Catalogue(dataset)
-        catalogue.update([FILES_EXTRACT], map_tasks)
-        renaming = Renaming(dataset, dataset, own, catalogue)
-    if not (moved := sum(renaming(each) != each for each in own)):
+        lines = _trace(dataset, since, own) if (own := read_decisions(dataset)) else []
+        set_untraced(dataset, None)
+    return lines
+
+
+def _trace(dataset: Path, since: int, own: list[Decision]) -> list[str]:
+    from faceloom.shards._matching.tracing import Tracing  # imports SciPy
+
+    Catalogue(dataset).update([FILES_EXTRACT], map_tasks)
+    follow = Tracing(Renaming(dataset, dataset, since), own).follow
+    if all(follow(each) == each for each in own):
         return []
-    decisions = counted(moved, "decision", grouped=True)
     try:
         with deciding(dataset, "build"):
-            write_decisions(dataset, map(renaming, read_decisions(dataset)))
-    except UserError:
-        return [f"note: renamed videos lack {decisions} of their other names; end the review, and run this again"]
-    return [f"renamed videos got {decisions} of their other names"]
+            write_decisions(dataset, map(follow, read_decisions(dataset)))
+    except UserError as error:
+        raise UserError(f"decisions must follow the new footage; end the review, and run this again: {error}") from None
+    pairs = [[set(at.without_overwritten().places) for at in (each, follow(each))] for each in in_force(own)]
+    lines = []
+    if carried := sum(bool(now - was) for was, now in pairs):
+        lines.append(f"found the footage of {counted(carried, 'decision', grouped=True)} in new files")
+    lost = pa.array(sorted({place.source for was, now in pairs if not now for place in was}), pa.string())
+    return [
+        *lines,
+        *tell(
+            pa.table({"source_key": lost}), "footage that you reviewed was not found in the new file; review it again"
+        ),
+    ]
 
 
 def count_drops(table: SampleTable) -> list[str]:

@@ -32,8 +32,8 @@ class Details(NamedTuple):
     address: str | None
 
 
-def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Readings) -> dict[str, Details]:
-    """Fill in ``licence`` and the label of the address where the local ``manifest`` has none. Returns them by video."""
+def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Readings) -> None:
+    """Fill in ``licence`` and the label of the address where the local ``manifest`` has none."""
     files: dict[str, str] = {}
     with pq.ParquetFile(manifest) as file:
         for batch in file.iter_batches(_ROWS, columns=["path"]):
@@ -51,7 +51,6 @@ def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Read
     known = {video: read[path] for video, path in files.items() if path in read and any(read[path])}
     if known:
         write_batches(_filled(manifest, known), manifest)
-    return known
 
 
 def _filled(manifest: Path, known: dict[str, Details]) -> Iterator[pa.RecordBatch]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 
 from faceloom.building._neighbours.captions import Source, give_captions, read_caption
-from faceloom.building._neighbours.downloads import UNKNOWN, add_details, read_details
+from faceloom.building._neighbours.downloads import add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
 from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.siblings import find_captions
@@ -17,16 +17,14 @@ from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import counted
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import is_photo
-from faceloom.shards._format.places import fragments
-from faceloom.shards.dataset import DatasetRecord
 
 _OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
 _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
 _SECOND = "its video has another such file; keep one"
 _APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
-_OF_LICENCE = ["dataset", "source_key", "licence"]
 
 
 class Neighbours:
@@ -53,12 +51,12 @@ class Neighbours:
         self._details = Readings(dataset, "details", self._folders, read_details, join)
         self._texts = Readings(dataset, "captions", self._folders, read_caption, join)
         self._detailed: dict[Source, str] = {}
-        details = add_details(manifest, self._folders, self._unused, self._details) if reads_details else {}
+        if reads_details:
+            add_details(manifest, self._folders, self._unused, self._details)
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         if is_manifest:
-            self._folders.survey.open_archives_of(video for _, video, _ in self._videos())
+            self._folders.survey.open_archives_of(video for _, video in self._videos())
         self._captions: dict[Source, str | None] = {}
-        self._licensed: dict[Source, str] = {}
         self._notes: list[str] = []
         self.photo_captions: dict[Source, Caption | None] = {}
         """After :meth:`apply`: from the text file or the list; see :attr:`Captioned.of_photos`."""
@@ -67,8 +65,8 @@ class Neighbours:
             DETAILS: None if reads_details else _OF_MANIFEST if config.downloads else _OFF.format("beside.downloads"),
             SUBTITLES[0]: ADVICE[SUBTITLES[0]],
         }
-        apart = find_captions(self._folders, lambda: (video for _, video, _ in self._videos()))
-        for source, video, licence in self._videos():
+        apart = find_captions(self._folders, lambda: (video for _, video in self._videos()))
+        for source, video in self._videos():
             found = {kind: self._folders.beside(video, kind) for kind in refused}
             for path in apart.get(video, ()):
                 if not listing.all_shapes and not found[CAPTION]:
@@ -86,8 +84,6 @@ class Neighbours:
                 self._captions[source] = next(iter(found[CAPTION]), None)
             if reads_details and found[DETAILS]:
                 self._detailed[source] = found[DETAILS][0]
-            if video in details and details[video].licence == licence != UNKNOWN:
-                self._licensed[source] = licence
 
     def plan_lines(self) -> Iterator[str]:
         """What can be said before any caption is read."""
@@ -102,7 +98,7 @@ class Neighbours:
         """Give the complete ``dataset`` the captions as they are now, and what listing has learnt."""
         self._folders.survey.answers.store()
         if self._detailed:
-            self._notes += self._compare_details(dataset)
+            self._store_details(dataset)
         if not self._config.captions:
             return
         done = give_captions(dataset, self._captions, self._unused, self._texts)
@@ -129,26 +125,16 @@ class Neighbours:
             yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
         yield from self._unused.lines(self._manifest)
 
-    def _videos(self) -> Iterator[tuple[Source, str, str]]:
-        """The source, the path and the licence of each clip."""
+    def _videos(self) -> Iterator[tuple[Source, str]]:
+        """The source and the path of each clip."""
         with pq.ParquetFile(self._manifest) as file:
-            for batch in file.iter_batches(columns=["dataset", "source_key", "path", "licence"]):
-                columns = (batch[name].to_pylist() for name in ("dataset", "source_key", "path", "licence"))
-                for dataset, key, path, licence in zip(*columns, strict=True):
-                    yield (dataset, key), path, licence
+            for batch in file.iter_batches(columns=["dataset", "source_key", "path"]):
+                for row in batch.to_pylist():
+                    yield (row["dataset"], row["source_key"]), row["path"]
 
-    def _compare_details(self, dataset: Path) -> Iterator[str]:
-        """Remember the details, and give a note if a video was decided under another licence than its file gives now."""
-        late, files = dict[str, None](), set[str]()
+    def _store_details(self, dataset: Path) -> None:
+        """Remember nothing of a video that was taken down."""
         with writing(dataset, "build", "build"):
-            for _, ledger in fragments(dataset, _OF_LICENCE, range(DatasetRecord.load(dataset).manifest.blocks)):
-                for corpus, key, licence in dict.fromkeys(zip(*ledger.to_pydict().values(), strict=True)):
-                    files.add(self._detailed.get((corpus, key), ""))
-                    if self._licensed.get((corpus, key), licence) != licence:
-                        late[key] = None
-            self._details.store(files)  # nothing of a video that was taken down
-        if late:
-            yield (
-                f"note: {self._unused.some(late)}: its {DETAILS} gives another licence than the dataset has recorded; "
-                "to record the new one, build into a new --out, with --reuse"
-            )
+            rows = ClipTable(dataset).read(["dataset", "source_key"])
+            sources = zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
+            self._details.store({self._detailed.get(source, "") for source in sources})

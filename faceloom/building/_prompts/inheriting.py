@@ -7,7 +7,6 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom.building._decisions.sources import Renaming, Source
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions._captioning import clean_captions
 from faceloom.curation.captions.store import FROM_FILE
@@ -18,6 +17,7 @@ from faceloom.shards._format.leases import writing
 from faceloom.shards._format.places import Places, committed_parts, place_of, read_samples
 from faceloom.shards._format.replaced import Replaced, read_replaced
 from faceloom.shards._format.sample_captions import FROM_LABEL, SampleCaptions
+from faceloom.shards._matching.renaming import Renaming, Source
 
 _Given = list[tuple[dict[str, Any], Caption]]
 """Earlier samples, each with its caption."""

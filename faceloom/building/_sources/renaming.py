@@ -23,15 +23,24 @@ from faceloom.building._sources.tables import (
 from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._format.changed_columns import with_columns
-from faceloom.shards._format.nulls import null_unless
+from faceloom.shards._format.nulls import null_unless, null_where
 from faceloom.shards._format.receipts import KeptOut, file_key
 from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted
+
+_EVIDENCE = (
+    *(["stamp", "path"], ["stamp", "source_key"], ["checksum", *NAMES], ["checksum", "source_key"], ["checksum"]),
+    *(["path", *NAMES], ["path", "source_key"], ["path"], NAMES, ["stamp"]),
+)
+"""What makes two sources the same, strongest first. Only a checksum needs the file to be read."""
 
 
 def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> pa.Table:
     """``listed`` with the names and hashes that its sources have in ``judged``. ``seen`` is that dataset's last listing."""
     last = look_up(seen, judged["source"])
     judged = with_columns(judged, path=pc.coalesce(last["path"], judged["path"]), stamp=last["stamp"])
+    # What was taken down from a source stays out by its name, also of another download.
+    is_free = flags(judged["checksum"].is_valid()) & ~flags(judged["failed"]) & flags(last["taken_down"].is_null())
+    judged = with_columns(judged, missing=flags(last["missing"]), free=is_free)
     found = _match(listed, judged, contents)
     if renamed := _find_renamed_datasets(listed, judged, found):
         # New, changed and taken-down files of a renamed folder must get its old name, too.
@@ -40,28 +49,68 @@ def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Cont
         listed = with_columns(listed, source=hash_sources(listed))
         found = _match(listed, judged, contents)
     known = judged.select([*NAMES, "source"]).take(pa.array(found, mask=found < 0))
-    return with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
+    listed = with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
+    return _number_namesakes(listed, found < 0, judged, seen)
 
 
 def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np.int64]:
-    """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice, and cheap evidence comes first."""
-    found = np.array(pc.index_in(listed["source"], judged["source"]).fill_null(-1), np.int64)
-    for evidence in ("path", "stamp", "checksum"):
-        for columns in ([evidence, "source_key"], [evidence]):
-            # A list of clips may give one file many names, each for another span.
-            new = np.flatnonzero((found < 0) & (flags(listed["whole"]) | (len(columns) > 1)))
-            old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
-            if not len(new) or not len(old):
-                continue
-            ours, theirs = listed.take(new), judged.take(old)
-            if evidence == "checksum":
-                theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
-                ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
-            elif columns == ["stamp"]:  # among a million files called 00001.mp4, some share size and date
-                theirs = with_columns(theirs, stamp=null_unless(theirs["checksum"].is_null(), theirs["stamp"]))
-            at, other = _pair(ours.select(columns), theirs.select(columns), unique=evidence == "stamp")
-            found[new[at]] = old[other]
+    """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice. Content counts before names."""
+    by_name = pc.index_in(listed["source"], judged["source"])
+    named, is_whole = judged.take(by_name), flags(listed["whole"])
+    is_same = flags(pc.and_(pc.equal(listed["path"], named["path"]), pc.equal(listed["stamp"], named["stamp"])))
+    # A list of clips may give one file many names, each for another span.
+    found = np.where(
+        is_same | ~is_whole | flags(listed["path"].is_null()), np.asarray(by_name.fill_null(-1), np.int64), -1
+    )
+    for columns in _EVIDENCE:
+        new = np.flatnonzero((found < 0) & (is_whole | ("source_key" in columns)))
+        old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
+        if not len(new) or not len(old):
+            continue
+        ours, theirs = listed.take(new), judged.take(old)
+        if columns[0] == "checksum":
+            theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
+            ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
+        elif columns == ["stamp"]:  # among a million files called 00001.mp4, some share size and date
+            theirs = with_columns(theirs, stamp=null_unless(theirs["checksum"].is_null(), theirs["stamp"]))
+        elif columns[0] == "path":
+            theirs = with_columns(theirs, path=null_where(pc.and_(theirs["missing"], theirs["free"]), theirs["path"]))
+        at, other = _pair(ours.select(columns), theirs.select(columns), unique=columns[0] == "stamp")
+        holds = ~_has_left(ours.take(at), theirs.take(other)) if columns == NAMES else np.ones(len(at), bool)
+        found[new[at[holds]]] = old[other[holds]]
     return found
+
+
+def _has_left(listed: pa.Table, judged: pa.Table) -> Flags:
+    """Whether each ``judged`` source has given up its name, by a rename or by going missing. A ``listed`` file has it now."""
+    columns = listed["path"], listed["source_key"], judged["path"]
+    name, key, last = (pc.replace_substring_regex(each, "(?s)^.*/", "") for each in columns)
+    was_renamed = flags(pc.and_(pc.equal(name, key), pc.not_equal(name, last)))
+    return flags(listed["stamp"].is_valid()) & flags(judged["free"]) & (flags(judged["missing"]) | was_renamed)
+
+
+def _number_namesakes(listed: pa.Table, is_new: Flags, judged: pa.Table, seen: pa.Table) -> pa.Table:
+    """``listed``, in which a new source whose key is taken is a ``namesake``, with a key such as ``talk~2.mp4``."""
+    # The rows of a missing file may be lost, while its decisions remain.
+    last = look_up(seen, listed["source"])
+    was_other = (
+        flags(last["missing"]) & flags(last["taken_down"].is_null()) & flags(pc.not_equal(last["size"], listed["size"]))
+    )
+    is_namesake = is_new & (among(listed["source"], judged["source"]) | was_other)
+    listed = with_columns(listed, namesake=is_namesake)
+    retired = seen["source"].filter(flags(seen["missing"]) | flags(seen["taken_down"].is_valid()))
+    keys, wanting, number = listed["source_key"], is_namesake, 1
+    while wanting.any():
+        number += 1
+        numbered = pc.replace_substring_regex(keys, r"(?s)^(.*?)(\.[^./]*)?$", rf"\1~{number}\2")
+        sources = pa.array(hash_texts(listed["dataset"], numbered))
+        fits = wanting & ~np.any(
+            [among(sources, each) for each in (judged["source"], listed["source"], retired)], axis=0
+        )
+        new = {"source_key": numbered, "source": sources}
+        listed = with_columns(listed, **{name: pc.if_else(fits, values, listed[name]) for name, values in new.items()})
+        wanting = wanting & ~fits
+    return listed
 
 
 def _read_if_alike(listed: pa.Table, checksums: pa.ChunkedArray, contents: Contents) -> pa.Array:

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.building._footage import is_list
 from faceloom.building._request import Request
 from faceloom.building._sources.changes import find_changed
 from faceloom.building._sources.contents import Contents
@@ -23,6 +24,7 @@ from faceloom.building._sources.tables import (
     look_up,
     read_judged,
     stamp_paths,
+    strip_audio,
 )
 from faceloom.curation._revisions import Numbers, find_failed, find_spoilt, hash_listed, plan_revision, read_revisions
 from faceloom.curation.manifest._stamps import MISSING
@@ -32,6 +34,7 @@ from faceloom.curation.manifest.ingest import _printable
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.leases import writing
 from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources
@@ -50,15 +53,18 @@ class Comparison:
     continues: bool
     """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
     lines: list[str]
-    seen: pa.Table | None
-    """The new ``sources.parquet``; None if it stays as it is."""
+    counts: dict[str, int]
+    """The numbers of sources, for ``--plan``."""
+    stored: pa.Table
+    seen: pa.Table
+    """The old and the new ``sources.parquet``."""
     reads_analysis: bool
     """Whether the ledger lacks checksums, so that each build needs the analysis for them."""
 
-    def store(self) -> None:
+    def store(self, seen: pa.Table) -> None:
         """Remember the listing. The caller holds a lease."""
-        if self.seen is not None:
-            write_table(self.dataset / SOURCES_NAME, self.seen)
+        if not seen.equals(self.stored):
+            write_table(self.dataset / SOURCES_NAME, seen)
 
 
 def compare_sources(request: Request, path: Path, reused: Path | None, join: Callable[[], object]) -> Comparison:
@@ -94,32 +100,37 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     is_settled = counts & ~unread & ~barred & ~(is_missing & flags(last["source"].is_valid()))
     now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
     seen = _merge(now.filter(counts | is_judged), seen)
-    missing = _find_missing(judged, seen, listed["source"].filter(~is_missing))
-    again = "the file has changed, and is decided again; its earlier samples are left out"
-    lines += _tell(listed.filter(changed & is_judged), again)
-    lines += _tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
-    lines += _tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
+    missing = _find_missing(judged, seen, listed.filter(~is_missing))
+    seen = _mark_missing(seen, missing)
+    again = "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
+    lines += tell(listed.filter(changed & is_judged), again)
+    lines += tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
+    lines += tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
     for theirs, _ in known:
         omitted = ~among(theirs["source"], listed["source"].filter(~is_missing)) & ~among(
             theirs["source"], judged["source"]
         )
         omitted &= ~flags(theirs["failed"]) & flags(theirs["duplicate_of"].is_null())
-        lines += _tell(
+        lines += tell(
             theirs.filter(omitted), f"not in this footage, so only {request.reuse} has its clips; keep that build"
         )
     if request.retry_failed or failed:
         lines.append(f"trying {counted(len(failed), 'failed clip', grouped=True)} again")
-    continues = not is_missing.all() and _continues(listed, judged, missing)
-    return Comparison(
-        dataset, revision, continues, lines, None if seen.equals(stored) else seen, bool(flags(judged["older"]).any())
-    )
+    continues = not is_missing.all() and (_continues(listed, judged, missing) or _lists_more(request, listed, judged))
+    tally = {"new": (counts & ~is_judged).sum(), "changed": (changed & is_judged).sum(), "gone": len(missing)}
+    return Comparison(dataset, revision, continues, lines, tally, stored, seen, bool(flags(judged["older"]).any()))
 
 
-def name_missing(request: Request) -> list[str]:
+def name_missing(request: Request, *, stores: bool) -> list[str]:
     """A note on the files that the dataset misses, for footage in which nothing could be listed."""
-    judged = read_judged(request.dataset, read_revisions(request.dataset))
-    return [*_tell_missing(request, _find_missing(judged, read_sources(request.dataset), pa.array([], pa.uint64())))]
+    dataset = request.dataset
+    judged, seen = read_judged(dataset, read_revisions(dataset)), read_sources(dataset)
+    missing = _find_missing(judged, seen, seen[:0])
+    if stores and len(missing) and len(seen):
+        with writing(dataset, "build", "build"):
+            write_table(dataset / SOURCES_NAME, _mark_missing(read_sources(dataset), missing))
+    return [*_tell_missing(request, missing)]
 
 
 def _with_forgotten(request: Request, judged: pa.Table) -> pa.Table:
@@ -141,7 +152,7 @@ def _rename(
     for judged, seen in known:
         listed = recognise(listed, judged, seen, contents)
     returned = find_returned(listed, known, taken_down, contents)
-    lines = [*_tell(given.filter(returned), "left out, because clips of this file were taken down under another name")]
+    lines = [*tell(given.filter(returned), "left out, because clips of this file were taken down under another name")]
     if returned.all():
         raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
     if returned.any() or not listed["source"].equals(given["source"]):
@@ -151,6 +162,8 @@ def _rename(
     judged, seen = (look_up(table, listed["source"]) for table in known[-1])
     if moved := int(flags(pc.not_equal(listed["path"], pc.coalesce(seen["path"], judged["path"]))).sum()):
         lines.append(f"recognised {counted(moved, 'moved or renamed video', grouped=True)}")
+    is_namesake = flags(listed["namesake"]) & flags(seen["source"].is_null())
+    lines += tell(listed.filter(is_namesake), "a new source, because its name stood for other footage before")
     return manifest, listed, lines
 
 
@@ -187,7 +200,7 @@ def _describe(listed: pa.Table, judged: pa.Table, last: pa.Table, is_settled: Fl
         has_moved |= flags(pc.not_equal(listed[name], judged[name]))
     columns = {name: pc.if_else(is_settled, listed[name], last[name]) for name in ("revision", "size", "stamp")}
     columns |= {name: null_unless(has_moved, listed[name]) for name in PATHS}
-    return with_columns(last, source=listed["source"], **columns)
+    return with_columns(last, source=listed["source"], missing=np.zeros(len(last), bool), **columns)
 
 
 def _list_taken_down(dataset: Path) -> pa.Table:
@@ -201,11 +214,25 @@ def _merge(rows: pa.Table, older: pa.Table) -> pa.Table:
     return pa.concat_tables([rows.cast(SCHEMA), others]).sort_by("source")
 
 
-def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.ChunkedArray | pa.Array) -> pa.Table:
-    """The judged sources whose files are gone. A source that is merely not listed this time is not."""
-    others = judged.filter(~among(judged["source"], present))
-    paths = pc.coalesce(look_up(seen, others["source"])["path"], others["path"])
-    return others.filter(stamp_paths(paths)["size"] == MISSING)
+def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.Table) -> pa.Table:
+    """The judged sources whose files are gone, or are other sources now. A source that is merely not listed is not."""
+    others = judged.filter(~among(judged["source"], present["source"]))
+    last = look_up(seen, others["source"])
+    paths = pc.coalesce(last["path"], others["path"])
+    # A list may give one file several names.
+    heirs = look_up(judged, present["source"].take(pc.index_in(paths, present["path"])))
+    is_taken = flags(pc.not_equal(strip_audio(heirs["checksum"]), strip_audio(others["checksum"])))
+    return others.filter((stamp_paths(paths)["size"] == MISSING) | flags(last["missing"]) | is_taken)
+
+
+def _mark_missing(seen: pa.Table, missing: pa.Table) -> pa.Table:
+    return with_columns(seen, missing=flags(seen["missing"]) | among(seen["source"], missing["source"]))
+
+
+def _lists_more(request: Request, listed: pa.Table, judged: pa.Table) -> bool:
+    """Whether the footage is a list of other clips from the dataset's folders."""
+    ours, theirs = (pc.replace_substring_regex(each["path"], "[^/]+$", "") for each in (listed, judged))
+    return bool(among(ours, theirs).any()) and is_list(request.footage)
 
 
 def _continues(listed: pa.Table, judged: pa.Table, missing: pa.Table) -> bool:
@@ -219,17 +246,18 @@ def _continues(listed: pa.Table, judged: pa.Table, missing: pa.Table) -> bool:
 
 def _tell_missing(request: Request, missing: pa.Table) -> Iterator[str]:
     has_failed = flags(missing["failed"])
-    yield from _tell(missing.filter(has_failed), "the file is missing")
+    yield from tell(missing.filter(has_failed), "the file is missing")
     if len(gone := missing.filter(~has_failed)):
         key = _printable(gone["source_key"][0].as_py()) if len(gone) == 1 else "KEY"
         command = shlex.join(["faceloom", "takedown", str(request.out), "--source", key])
-        yield from _tell(
+        yield from tell(
             gone,
             f"the file is missing, but its clips stay; drop them in `faceloom review`, or for good with: {command}",
         )
 
 
-def _tell(sources: pa.Table, what: str) -> Iterator[str]:
-    if len(sources):
-        more = f", … {len(sources):,} in all" if len(sources) > _NAMED else ""
-        yield f"note: {', '.join(map(_printable, sources['source_key'][:_NAMED].to_pylist()))}{more}: {what}"
+def tell(rows: pa.Table, what: str) -> Iterator[str]:
+    """A note that names the sources of ``rows``, if there are any."""
+    if len(keys := rows["source_key"].unique()):
+        more = f", … {len(keys):,} in all" if len(keys) > _NAMED else ""
+        yield f"note: {', '.join(map(_printable, keys[:_NAMED].to_pylist()))}{more}: {what}"

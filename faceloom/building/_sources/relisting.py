@@ -1,0 +1,130 @@
+"""What a build does about the rows of a list that were corrected, moved or removed.
+
+Users also pass lists of only new rows. So a source remembers the list that had all its clips, and only that list can take
+them out. A file that shares no row with its last version is another list.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.building._footage import is_list
+from faceloom.building._request import Request
+from faceloom.building._sources.run import tell
+from faceloom.building._sources.tables import Flags, among, flags, look_up, stamp_paths
+from faceloom.curation._revisions import hash_listed
+from faceloom.curation.manifest._survey import MISSING, current_survey, hash_version
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.preflight import CurationPlan
+from faceloom.errors import UserError
+from faceloom.shards._amending.comparing import CLIPS, compare_rows, find_restored
+from faceloom.shards._amending.writing import amend
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards._format.receipts import kept_out
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.sources import hash_sources
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import is_remote
+
+_NO_LIST = 0
+
+
+class Relisting:
+    """How the dataset differs from the clips of ``plan``. Only :meth:`apply` writes. Raises :class:`UserError`.
+
+    ``seen`` is the new ``sources.parquet``; the attribute also has the list of each source.
+    """
+
+    def __init__(self, request: Request, plan: CurationPlan, seen: pa.Table) -> None:
+        self._request, self._record, self.seen = request, plan.record, seen
+        batches = [batch.select(CLIPS.names) for _, batch in plan.manifest._rows(plan.limit, CLIPS.names)]
+        listed, by_list = pa.Table.from_batches(batches).cast(CLIPS).combine_chunks(), is_list(request.footage)
+        absent = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in current_survey().absent]
+        retired = seen.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
+        found = compare_rows(
+            plan.out, plan.record, listed, pa.concat_tables([listed[:0], *absent]), retired, erases=by_list
+        )
+        self._clips, self._labels, is_listed = found.clips, found.labels, flags(found.clips["listed"])
+        self._was_out = among(self._clips["clip_id"], Replaced(plan.out, plan.record).unlisted_ids)
+        self._is_out, self._stays = self._was_out & ~is_listed, np.zeros(len(is_listed), bool)
+        is_whole = plan._listed.count(request.limit) == plan._listed.clips
+        if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
+            self._follow_list(listed, is_listed)
+        find_restored(plan.out, plan.record, request.restore)  # refuses a wrong key
+
+    def count(self) -> dict[str, int]:
+        """The numbers of clips, for ``--plan``."""
+        return {
+            "relabelled": sum(map(len, self._labels.values())),
+            "no longer listed": int((self._is_out & ~self._was_out).sum()),
+            "listed again": int((self._was_out & ~self._is_out).sum()),
+        }
+
+    def lines(self) -> Iterator[str]:
+        """Name the sources of the clips that differ."""
+        labels = {clip: new for own in self._labels.values() for clip, new in own.items()}
+        relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
+        yield from tell(relabelled, "the labels have changed, and the samples get the new ones")
+        if labels and (taken_down := kept_out(self._request.dataset)):
+            barred = [
+                taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"]}) for row in relabelled.to_pylist()
+            ]
+            how = (
+                f"this person or licence was taken down; remove these clips too: faceloom takedown {self._request.out}"
+            )
+            yield from tell(relabelled.filter(barred), how)
+        for rows, what in (
+            (
+                self._is_out & ~self._was_out,
+                "a row was removed or moved; its samples are left out until it is listed again",
+            ),
+            (self._was_out & ~self._is_out, "a row is listed again, and its samples are back"),
+            (
+                self._stays,
+                "has clips that this list lacks; their samples stay, unless you drop them in `faceloom review`",
+            ),
+        ):
+            yield from tell(self._clips.filter(rows), what)
+
+    def apply(self) -> None:
+        """Amend the dataset, which is complete by now."""
+        root, keys = self._request.dataset, self._request.restore
+        if self._labels or self._is_out.any() or self._record.unlisted or self._record.restored or keys:
+            amend(
+                root,
+                self._labels,
+                self._clips.filter(self._is_out),
+                find_restored(root, DatasetRecord.load(root), keys),
+            )
+
+    def _follow_list(self, listed: pa.Table, is_listed: Flags) -> None:
+        footage, clips, sources = self._request.footage, self._clips, self.seen["source"]
+        name = hash_version(str(footage if is_remote(footage) else footage.resolve()))
+        last = look_up(self.seen, clips["source"])
+        is_own = flags(pc.equal(last["list"], name)) | self._guess_own(flags(last["list"].is_null()))
+        is_same = (is_own & (is_listed | flags(clips["moved"]))).any()
+        paths = pc.coalesce(last["path"], clips["path"])
+        # The row of a missing file is not removed when other footage gets its name.
+        follows = is_own & is_same & ~(flags(last["missing"]) & among(paths, listed["path"]))
+        goes = follows & ~is_listed
+        if current_survey().has_unread_rows:  # one of them may name a missing file
+            goes[goes.copy()] = stamp_paths(paths.filter(goes))["size"] != MISSING
+        self._is_out |= goes
+        self._stays = ~is_listed & ~self._is_out
+        concerned = among(sources, pa.array(hash_sources(listed))) | among(sources, clips["source"].filter(is_own))
+        has_others = among(sources, clips["source"].filter(~is_listed & ~follows & (~self._is_out | is_own)))
+        lists = pc.if_else(concerned, np.where(has_others, _NO_LIST, name), self.seen["list"])
+        self.seen = with_columns(self.seen, list=lists)
+
+    def _guess_own(self, unknown: Flags) -> Flags:
+        """Released versions remembered no list. But they named the corpus after it, and kept the last listing."""
+        unknown &= flags(pc.equal(self._clips["dataset"], self._request.footage.stem))
+        if unknown.any():
+            with suppress(UserError):
+                return unknown & among(
+                    self._clips["source"], pa.array(hash_listed(open_manifest(self._request.manifest)))
+                )
+        return np.zeros(len(unknown), bool)

@@ -1,0 +1,113 @@
+"""Decisions hold for the footage that the reviewer saw, whatever its file is called, and for no other."""
+
+import shutil
+
+import pytest
+
+from faceloom._review.state import State
+from faceloom.errors import UserError
+from tests.histories.test_repair import lasting, plain
+
+
+def update(studio, **options):
+    studio.build(**options)
+    trained = studio.trained()
+    assert studio.exported() == trained
+    return trained
+
+
+@pytest.fixture
+def reviewed(studio):
+    """``a.mp4`` has take 0 with a caption, and the dropped take 1."""
+    studio.put("a", 0, 1)
+    studio.build()
+    studio.decide("caption", 0, "Mine.")
+    studio.decide("drop", 1)
+    return studio
+
+
+MINE = [(0, "Mine.")]
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_name_that_was_given_up_is_a_new_source(reviewed, is_renamed):
+    if is_renamed:
+        (reviewed.footage / "a.mp4").rename(reviewed.footage / "b.mp4")
+    else:
+        (reviewed.footage / "a.mp4").unlink()
+        with pytest.raises(UserError, match="no video"):
+            reviewed.build()
+    reviewed.put("a", 2, 3)
+    assert update(reviewed) == update(reviewed) == MINE + plain(2, 3)
+    for name in ("a.mp4", reviewed.footage / "a.mp4"):
+        assert "talks/a.mp4, talks/a~2.mp4" in " ".join(
+            reviewed.run("takedown", "--source", name, "--reason", "asked")[1].split()
+        )
+    assert reviewed.run("takedown", "--source", "talks/a.mp4", "--reason", "asked")[0] == 0
+    assert (update(reviewed), reviewed.stored()) == (plain(2, 3), {2, 3})
+
+
+@pytest.mark.parametrize("anew", [False, True])
+@pytest.mark.parametrize(("takes", "wanted"), [((1,), []), ((0,), MINE), ((2, 3), plain(2, 3))])
+def test_decisions_follow_a_trimmed_file_and_leave_other_footage_alone(reviewed, takes, wanted, anew):
+    reviewed.put("a", *takes)
+    reviewed.put("b", 4)
+    old = reviewed.out
+    reviewed.out = old.with_name("second") if anew else old
+    assert update(reviewed, reuse=old if anew else None) == wanted + plain(4)
+
+
+def test_a_drop_holds_in_a_better_copy(studio):
+    studio.put("short", 1)
+    studio.build()
+    studio.decide("drop", 1)
+    studio.put("long", 0, 1)
+    assert update(studio) == plain(0)
+
+
+def test_a_stranger_is_not_cut_in_an_overwritten_file(studio):
+    for take in (0, 4):
+        studio.put(take, take)
+    studio.build()
+    studio.decide("cut", 0)
+    studio.build(person=[studio.trained("person")[0][2]])
+    studio.put(0, 2)
+    assert update(studio) == plain(4)
+
+
+def test_overwritten_samples_are_restored_with_their_decisions_until_their_file_is_back(reviewed):
+    with pytest.raises(UserError, match="no samples of an earlier file"):
+        reviewed.build(restore="a.mp4")
+    reviewed.put("a", 2, 3)
+    assert update(reviewed) == plain(2, 3)
+    reviewed.decide("drop", 2)
+    assert update(reviewed, restore="a.mp4") == update(reviewed) == MINE + plain(3)
+    reviewed.put("a", 0, 1)
+    assert update(reviewed) == MINE
+
+
+def test_a_cut_leaves_the_files_of_its_neighbour_alone(studio):
+    studio.put("a", 0, 1)
+    studio.build()
+    before, neighbour = lasting(studio.export / "videos"), next(iter(studio.takes()))
+    studio.decide("cut", 1)
+    assert studio.run("review", "--update-export")[0] == 0
+    assert update(studio) == plain(0, 1)
+    assert {name[:16] for name, _ in before.items() & lasting(studio.export / "videos").items()} == {neighbour}
+    assert not State(studio.dataset, studio.export).unexported()
+
+
+@pytest.mark.parametrize("takes_down", [False, True])
+def test_the_export_follows_a_restored_backup(studio, tmp_path, takes_down):
+    for take in (0, 4):
+        studio.put(take, take)
+    studio.build()
+    shutil.copytree(studio.dataset, tmp_path / "backup")
+    studio.put("new", 1)
+    studio.build()
+    shutil.rmtree(studio.dataset)
+    shutil.move(tmp_path / "backup", studio.dataset)
+    if takes_down:
+        assert (studio.run("takedown", "--source", "0.mp4", "--reason", "asked")[0], studio.stored()) == (0, {4})
+    studio.put("new", 2)  # its sample gets the id that take 1 had
+    assert update(studio) == plain(0, 2, 4)[takes_down:]
