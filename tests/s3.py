@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 import boto3
-from moto.server import DomainDispatcherApplication, create_backend_app
+from moto.server import create_backend_app
 from s3fs import S3FileSystem
 from werkzeug.serving import BaseWSGIServer, WSGIRequestHandler, make_server
 
@@ -158,7 +158,7 @@ class _Quiet(WSGIRequestHandler):
         """Nothing: the lines are recorded."""
 
 
-_APP = DomainDispatcherApplication(create_backend_app)
+_APP = create_backend_app("s3")
 
 
 @contextmanager

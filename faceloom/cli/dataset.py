@@ -37,8 +37,9 @@ def verify(
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="Check nothing, but accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
-            "of training returns. For shards, the damaged blocks are emptied.",
+            help="Accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
+            "of training returns. For shards, the damaged blocks are emptied. For layers, analysis and "
+            "dataset.json, what is damaged is deleted.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -78,18 +79,24 @@ def _advise_repair(dataset: Path, files: list[str]) -> str:
 def _forget(dataset: Path, names: list[str]) -> None:
     from faceloom.shards._contents.presence import forget_lost
     from faceloom.shards._format.leases import writing
+    from faceloom.shards._repairing.discarding import DISCARDABLE, discard_damaged
     from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 
+    names = [name.rstrip("/") for name in names]
+    for name in filter(names.__contains__, DISCARDABLE):
+        typer.echo(f"{name}: deleted {counted(discard_damaged(dataset, name), 'damaged part')}", err=True)
+    if not (names := [name for name in names if name not in DISCARDABLE]):
+        return
     DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
     with writing(dataset, "verify"):
         for name in names:
-            if name.rstrip("/") == SHARD_FOLDER:
+            if name == SHARD_FOLDER:
                 from faceloom.curation._repair.run import forget_blocks
 
                 emptied = counted(len(forget_blocks(dataset)), "damaged block")
                 typer.echo(f"emptied {emptied}; `build` or `curate` adds the footage that is still there", err=True)
                 continue
-            lost = forget_lost(dataset, name.rstrip("/"))
+            lost = forget_lost(dataset, name)
             typer.echo(f"{name} is accepted as it is, with {counted(len(lost), 'lost file')}", err=True)
 
 

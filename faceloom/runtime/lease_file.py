@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -110,10 +111,15 @@ def clock() -> float:
     return _processes.read_uptime_s()
 
 
+@cache
+def _make_parser() -> TypeAdapter[Holder]:
+    return TypeAdapter(Holder)
+
+
 def parse(data: bytes | None) -> Holder | None:
     """Return the holder from the bytes of a lease file. None if they are missing, incomplete, or from another version."""
     try:
-        return TypeAdapter(Holder).validate_json(data) if data else None
+        return _make_parser().validate_json(data) if data else None
     except ValidationError:
         return None
 

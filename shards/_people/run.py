@@ -25,6 +25,8 @@ from faceloom.shards._format.people import (
     with_choice,
     write_people,
 )
+from faceloom.shards._format.places import fragments
+from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.reviewed_people import REVIEWED, SPLIT_OFF, as_found, is_reviewed
 from faceloom.shards._format.worse_copies import base_of
 from faceloom.shards._people.doubts import doubts
@@ -77,6 +79,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
             if reused is not None:  # behind its own, which count first
                 earlier = pa.concat_tables([earlier, _earlier(read_people(reused))])
             people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
+            people = _without_lost(root, record, people)
         people = reviewed(people, read_decisions(root))
         if base_of(before) is None and PEOPLE_NAME in (inventory := read_inventory(root)).files:
             write_people(root, people)  # the card reads it
@@ -110,6 +113,14 @@ def _read_or_start_over(root: Path, record: DatasetRecord, command: str) -> pa.T
         if not _is_outdated(empty, record):  # there are no embeddings to sort
             raise LostFile.of(root, PEOPLE_NAME) from None
         return with_choice(empty, pa.array([], pa.string())) if read_inventory(root).chosen else empty
+
+
+def _without_lost(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Table:
+    """The lanes of an emptied block pass their ids and the choice on to the clips that return. The others go."""
+    if not any(each.cause == "repair" for each in record.history):
+        return people
+    ids = (rows["clip_id"].combine_chunks() for _, rows in fragments(root, ["clip_id"]))
+    return people.filter(pc.is_in(people["clip_id"], pa.chunked_array([list_replaced(record.revisions), *ids])))
 
 
 def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:

@@ -86,7 +86,10 @@ def test_footage_that_is_gone_is_named_and_its_loss_can_be_accepted(grown, lost,
 
 
 def test_a_lost_record_costs_neither_blocks_nor_the_export(grown):
-    remove(grown, "dataset.json")
+    assert "deleted 0" in grown.run("verify", "--forget", "dataset.json")[1]
+    for name, file in (("analysis", "analysis/part-00001.json"), ("dataset.json", "dataset.json")):
+        (grown.dataset / file).write_text("{")
+        assert "deleted 1" in grown.run("verify", "--forget", name)[1]
     grown.build()
     assert (grown.trained(), grown.exported(), grown.run("verify")[0]) == (plain(0, 1, 2), plain(0, 1, 2), 0)
 
@@ -139,3 +142,13 @@ def test_a_renamed_video_of_an_emptied_block_stays_dropped(grown):
     grown.run("verify", "--forget", "shards")
     grown.build()
     assert (grown.trained(), grown.exported(), grown.stored()) == (plain(0, 1), plain(0, 1), {0, 1, 2})
+
+
+def test_the_stills_of_an_emptied_block_go_with_its_footage(grown):
+    grown.build(stills=1)
+    assert 2 in grown.stills()
+    (grown.footage / "2.mp4").unlink()
+    remove(grown, TAR)
+    grown.run("verify", "--forget", "shards")
+    grown.build()
+    assert grown.stills() in ({0}, {1})
