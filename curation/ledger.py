@@ -212,7 +212,7 @@ def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table
 def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Iterator[pa.Table]:
     """The fragments at ``paths`` with those of ``columns`` that they have. Raises errors like :func:`read_ledger`."""
     files = [*map(location, paths)]
-    remedy = "run the same `build` or `curate` command with --repair"
+    remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
     named = [found for file in files if (found := _FRAGMENT.fullmatch(str(file)))]
     if len(named) == len(files) and len({found[1] for found in named}) == 1:
         yield from read_parts(files[0].parent.parent, [int(found[2]) for found in named], columns, remedy)

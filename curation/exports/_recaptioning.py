@@ -31,6 +31,7 @@ from faceloom.curation.exports.outcomes import (
 from faceloom.curation.exports.targets import Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import map_parts, remove_files, write_atomic
 from faceloom.shards._format.trigger import with_trigger
@@ -87,13 +88,18 @@ def find_outdated(
     """Each part whose exported clips need other captions, with these captions by clip id."""
     table, columns = SampleTable(dataset), ["part", "clip_id", "caption", "caption_from"]
     read = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample"])
-    batches, trigger = table.batches(columns, "stored", parts), table.sources.captions.trigger
-    samples = (each for batch in batches for each in zip(*batch.to_pydict().values(), strict=True))
-    for part, own in groupby(samples, itemgetter(0)):
-        captions = {
-            clip: with_trigger(choose_caption(text, source, default), trigger) if text else default
-            for _, clip, text, source in own
-        }
+    trigger = table.sources.captions.trigger
+
+    def read_captions(some: Sequence[int]) -> Iterator[tuple[int, str, str]]:
+        for batch in table.batches(columns, "stored", some):
+            for part, clip, text, source in zip(*batch.to_pydict().values(), strict=True):
+                yield part, clip, with_trigger(choose_caption(text, source, default), trigger) if text else default
+
+    twins = find_twins(dataset, table.sources.replaced)
+    today = {clip: text for _, clip, text in read_captions(sorted({new["part"] for _, new in twins}))}
+    of_twins = {old["clip_id"]: today.get(new["clip_id"]) for old, new in twins}
+    for part, own in groupby(read_captions(parts), itemgetter(0)):
+        captions = {clip: of_twins.get(clip) or text for _, clip, text in own}
         rows = (row for row in read(part).to_pylist() if row["outcome"] == "exported" and row["clip_id"] in captions)
         if clips := [row["clip_id"] for row in rows if not has_caption(target, row, captions[row["clip_id"]])]:
             yield part, {clip: captions[clip] for clip in clips}

@@ -63,7 +63,9 @@ def compare_rows(
         now = listed.take(index.find(rows["clip_id"]))
         tables.append(with_columns(rows.select(_OF_CLIP), listed=now["clip_id"].is_valid()))
         lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows[:0])
-        differs = pc.and_(now["clip_id"].is_valid(), pc.not_equal(_join_labels(rows), _join_labels(now)))
+        is_doubted = pc.and_(rows["person_id"].is_valid(), now["person_id"].is_null())
+        differs = pc.or_(is_doubted, pc.not_equal(_join_labels(rows), _join_labels(now)))
+        differs = pc.and_(differs, now["clip_id"].is_valid())
         for row, clip in zip(rows.filter(differs).to_pylist(), now.filter(differs).to_pylist(), strict=True):
             if new := _find_labels(row, clip, erases=erases):
                 labels[row["part"]][row["clip_id"]] = new

@@ -13,6 +13,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.places import committed_parts, fragments
 from faceloom.shards._format.receipts import COLUMNS, KeptOut
 from faceloom.shards._format.replaced import Replaced, read_replaced
+from faceloom.shards.dataset import ledger_path
 
 BATCH_ROWS = 16_384
 _BATCH_BLOCKS = 512  # each column of each takes memory, however few rows it has
@@ -40,7 +41,9 @@ class ClipTable:
         names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
         for part, stored in fragments(self.root, names, self.parts):
             if self._sizes.setdefault(part, len(stored)) != len(stored):
-                raise UserError(f"{self.root} changed while it was being read; run the command again")
+                raise UserError(
+                    f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
+                )
             yield part, self.replaced.without(stored)
 
     def batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:

@@ -24,7 +24,7 @@ from faceloom.shards._format.worse_copies import left_out, read_copies
 OTHER_PERSON, IS_COPY = "shows somebody whom --person did not choose", "is a copy of "
 DROPPED, REPLACED = "was dropped in review", "was replaced when its source was decided again"
 UNLISTED = "is no longer in its list of clips"
-REASONS = (DROPPED, REPLACED, UNLISTED, OTHER_PERSON, IS_COPY)
+REASONS = (DROPPED, REPLACED, OTHER_PERSON, IS_COPY)
 """How the reasons begin. That of a copy goes on with the source of the better one."""
 _DROPPED_TOO = f", which {DROPPED}"
 SCHEMA = pa.schema(

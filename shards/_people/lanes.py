@@ -115,10 +115,12 @@ def read_lanes(
         start += len(each)
     mixed = np.flatnonzero(lanes["stranger"].is_valid())
     rows = lanes.select(LANES.names)
-    if replaced:
+    if replaced or replaced.restored:
         # The file may have been replaced because it showed somebody else than the list says.
         rows = with_columns(rows, person_id=null_where(replaced.among(rows), rows["person_id"]))
-        rows = rows.append_column(REPLACED_IN, [replaced.find_revisions(rows)])
+        # Restored lanes, too, are of another file than the other lanes of their source.
+        ever = Replaced(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
+        rows = rows.append_column(REPLACED_IN, [ever.find_revisions(rows)])
     return Lanes(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
 
 

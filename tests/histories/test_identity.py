@@ -94,6 +94,9 @@ def test_a_cut_leaves_the_files_of_its_neighbour_alone(studio):
     assert studio.run("review", "--update-export")[0] == 0
     assert update(studio) == plain(0, 1)
     assert {name[:16] for name, _ in before.items() & lasting(studio.export / "videos").items()} == {neighbour}
+    (studio.footage / "a.txt").write_text("New.")
+    assert update(studio) == [(0, "New."), (1, "New.")]
+    assert (studio.export / f"videos/{neighbour}.txt").read_text() == "New."
     assert not State(studio.dataset, studio.export).unexported()
 
 

@@ -21,7 +21,6 @@ from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refu
 from faceloom.curation.exports.outcomes import _open_fragments, committed_parts, drivers_of
 from faceloom.curation.exports.targets import ASIDE
 from faceloom.shards._contents.columns import Sources
-from faceloom.shards._format.captions import by_clip
 from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.left_out import despite, reasons_of, unwanted
 from faceloom.shards._format.receipts import KeptOut, kept_out
@@ -134,11 +133,10 @@ class _Planner:
         parts = {row["part"] for pair in twins for row in pair}
         rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
-        captions = by_clip(self._sources.captions.read_table(sorted(parts)))
         pairs = [(old["clip_id"], new["clip_id"]) for old, new in twins if old["clip_id"] in states]
         for old, new in sorted(pairs, key=lambda pair: states[pair[0]] is State.ASIDE):
             is_wanted = new not in self._left_out and (self._wanted is None or new in self._wanted)
-            if is_wanted and new not in states and captions.get(old) == captions.get(new) and old in self._left_out:
+            if is_wanted and new not in states and old in self._left_out:
                 del self._left_out[old]
                 self._left_out[new] = Reason(State.TWIN, f"is exported as {old}")
                 yield old
