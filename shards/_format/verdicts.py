@@ -190,11 +190,12 @@ class Judge:
         return keep.of in ("clip", drop.of) and (not old or old >= {place.sample for place in drop.places})
 
     def _was_seen(self, row: int, decision: Decision) -> bool:
+        sample = self._samples["clip_id"][row].as_py()
         return any(
             (place.dataset, place.source) not in self._changed
-            or place.sample is None
+            or (place.sample is None and sample not in self._replaced)
             or place.sample in self._recut
-            or place.sample == self._samples["clip_id"][row].as_py()
+            or place.sample == sample
             for place in decision.places
         )
 

@@ -516,6 +516,9 @@ class _Choice:
         """Choose the replaced rows of sources that lose anything. They may show the same face under other ids."""
         losing = _sharing(_qualified(self._ledger, "source_key"), self._losing() & (self.why != "licence"))
         self._add(losing & self._ledger["replaced"].to_numpy(), _REPLACED)
+        # A corrected licence is only in the rows that count.
+        unlicensed = _sharing(_qualified(self._ledger, "source_key"), self.why == "licence")
+        self._add(unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
     def keys(self, request: Request) -> frozenset[str]:
         """By what the chosen clips are recognised if they come again."""

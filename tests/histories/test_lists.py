@@ -32,13 +32,15 @@ def update(studio, *rows, name="talks.csv", **options):
 
 @pytest.mark.parametrize("asked", [("--licence", "CC BY"), ("--person", "ada")])
 def test_corrections_reach_all_readers_without_the_footage(listed, tmp_path, asked):
+    listed.decide("cut", 0)  # this leaves a replaced sample with the old labels
+    listed.build()
     tars = DatasetRecord.load(listed.dataset).shards
     (listed.footage / "0.mp4").unlink()
     assert update(listed, "0.mp4,0,New.,CC BY,ada", BEN) == [(0, "New."), (2, "Two.")]
     assert (DatasetRecord.load(listed.dataset).shards, listed.run("verify")[0]) == (tars, 0)
     assert listed.trained("licence", "person_name")[0] == (0, "New.", "CC BY", "talks/ada")
     assert "CC BY" in (listed.dataset / "README.md").read_text()
-    key = next(iter(listed.takes()))
+    *_, key = listed.takes()
     assert listed.run("shards repack", "--out", tmp_path / "packed")[0] == 0
     packed = ShardedDataset(str(tmp_path / "packed"), ["meta.json"])
     assert {packed[at]["meta.json"]["licence"] for at in range(2)} == {"CC0", "CC BY"}
