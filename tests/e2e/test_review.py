@@ -192,8 +192,9 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
 
     listed = updated(tab, build)
     cropped, moved, rescued = own = [card["id"] for card in server.cards(sort="time") if card["cut"]]
-    assert tab.shown() == dict.fromkeys(listed) | dict.fromkeys(own, "your cut")
-    assert len(listed) == len(build.all) + 1
+    assert {clip: mark for clip, mark in tab.shown().items() if mark} == dict.fromkeys(own, "your cut")
+    assert len(tab.shown()) == len(listed) == len(build.all) + 1
+    assert set(listed) - set(own) < set(build.all)
     for clip, (source, start_s, crop) in zip((moved, cropped), shown, strict=True):
         found = locate(build.export / f"video/{clip}.mp4", footage / source, start_s)
         assert found == (pytest.approx(start_s, abs=0.01), pytest.approx(crop, abs=2))
