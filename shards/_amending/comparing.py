@@ -19,6 +19,7 @@ from faceloom.shards._format.card import ADDRESS_LABEL
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.id_index import IdIndex
+from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import list_replaced
@@ -56,11 +57,23 @@ def compare_rows(
     ``retired`` sources are missing and belong to no list, so an absent file of their name may be another one.
     Unless the listing ``erases``, it only adds a licence and labels: a folder cannot say that a video has none.
     """
-    index, replaced = IdIndex(listed["clip_id"]), IdIndex(list_replaced(record.revisions))
+    # Most absent rows have the ids of the ledger, which is far cheaper than comparing spans.
+    known = pa.concat_tables([listed, absent]).combine_chunks()
+    index, replaced, moves = (
+        IdIndex(known["clip_id"]),
+        IdIndex(list_replaced(record.revisions)),
+        Moves(root) if len(absent) else None,
+    )
     tables, lost, labels = [], [], defaultdict[int, dict[str, Row]](dict)
     for batch in _read_rows(root):
         rows = batch.filter(pc.and_(batch["of_clip"].is_null(), replaced.find(batch["clip_id"]).is_null()))
-        now = listed.take(index.find(rows["clip_id"]))
+        at = index.find(rows["clip_id"])
+        if moves is not None:
+            is_same = pc.equal(moves.follow(rows)["path"], known["path"].take(at))
+            at = null_unless(
+                pc.or_(pc.less(at, len(listed)), pc.and_not(is_same, np.isin(hash_sources(rows), retired))), at
+            )
+        now = known.take(at)
         tables.append(with_columns(rows.select(_OF_CLIP), listed=now["clip_id"].is_valid()))
         lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows[:0])
         is_doubted = pc.and_(rows["person_id"].is_valid(), now["person_id"].is_null())
