@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 import boto3
-from moto.server import create_backend_app
+from moto.server import DomainDispatcherApplication, create_backend_app
 from s3fs import S3FileSystem
 from werkzeug.serving import BaseWSGIServer, WSGIRequestHandler, make_server
 
@@ -134,7 +134,7 @@ def break_off(share: float) -> Fault:
 
     def answer(request: Request, start: StartResponse) -> list[bytes]:
         headers: list[Any] = []
-        body = b"".join(_APP(request.environ, lambda *given: headers.extend(given[:2]) or bytes))
+        body = b"".join(_serve(request.environ, lambda *given: headers.extend(given[:2]) or bytes))
         start(headers[0], [*headers[1], ("Connection", "close")])
 
         def half() -> Iterator[bytes]:
@@ -158,7 +158,12 @@ class _Quiet(WSGIRequestHandler):
         """Nothing: the lines are recorded."""
 
 
-_APP = create_backend_app("s3")
+_S3, _ANY_SERVICE = create_backend_app("s3"), DomainDispatcherApplication(create_backend_app)
+
+
+def _serve(environ: WSGIEnvironment, start: StartResponse) -> Any:
+    """Moto's own choice of the service takes a quarter of its time."""
+    return (_S3 if "/s3/aws4_request" in environ.get("HTTP_AUTHORIZATION", "") else _ANY_SERVICE)(environ, start)
 
 
 @contextmanager
@@ -178,7 +183,7 @@ def s3_endpoint() -> Iterator[Endpoint]:
                     answer = fault(request, start)
                     if answer is not None:
                         return answer
-        return _APP(environ, start)
+        return _serve(environ, start)
 
     server = make_server("127.0.0.1", 0, app, threaded=True, request_handler=_Quiet)
     endpoint = Endpoint(server)

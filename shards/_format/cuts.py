@@ -17,7 +17,7 @@ from faceloom.shards._format.ledger_columns import CUT, TRIED_CUTS
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.places import committed_parts, fragments, is_same_face
 from faceloom.shards._format.receipts import kept_out
-from faceloom.shards._format.replaced import Replaced, list_recut, read_replaced
+from faceloom.shards._format.replaced import Replaced, read_replaced
 from faceloom.shards._format.sample_places import read_places
 
 Row = dict[str, Any]
@@ -168,11 +168,13 @@ def find_successors(root: Path, samples: Collection[str], *, of_lane: bool = Fal
 
 def find_twins(root: Path, replaced: Replaced) -> list[tuple[Row, Row]]:
     """Each replaced sample that a cut beside it has only renamed, with today's sample. Both have ``clip_id`` and ``part``."""
-    if not len(replaced.recut_ids):
+    if not (pairs := _pair_recut(root, replaced, replaced.recut_ids.to_pylist(), ("t0_s", "t1_s"))):
         return []
-    cuts = dict(zip(*read_cut_samples(root, replaced).to_pydict().values(), strict=True))
-    pairs = _pair_recut(root, replaced, list_recut(replaced.read_samples()), ("t0_s", "t1_s"))
-    return [(old, new) for old, new in pairs if cuts.get(old["clip_id"]) == cuts.get(new["clip_id"])]
+    blocks = fragments(root, ["clip_id", "file_checksum", CUT], sorted({row["part"] for pair in pairs for row in pair}))
+    made_of = {
+        row["clip_id"]: (row.get("file_checksum"), row.get(CUT)) for _, rows in blocks for row in rows.to_pylist()
+    }
+    return [(old, new) for old, new in pairs if made_of[old["clip_id"]] == made_of[new["clip_id"]]]
 
 
 def _pair_recut(
@@ -187,6 +189,5 @@ def _pair_recut(
         return row["dataset"], row["source_key"], tuple(row["face"] or ()), *map(row.get, times)
 
     for row in replaced.without(rows.filter(pc.is_in(rows["source_key"], old["source_key"]))).to_pylist():
-        if row["clip_id"] not in replaced.restored:
-            now[locate(row)].append(row)
+        now[locate(row)].append(row)
     return [(row, new) for row in old.to_pylist() for new in now[locate(row)]]

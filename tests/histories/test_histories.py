@@ -103,6 +103,8 @@ class History(RuleBasedStateMachine):
         # Receipts know a file by its path, so a takedown also restricts the other videos of that name.
         unique = [each for each in videos if all(names[name] == 1 for name in each.names)]
         whole = all(each in present and not each.restored for each in videos) and videos
+        # A repair omits replaced samples, and the export may hold the neighbour of a cut as one.
+        irreplaceable = any(each.restored or (each.takes[0] in self.model.cut and not each.exists) for each in videos)
         subjects = {
             self.add: self.unused,
             self.reuse_name: self.unused and [*(names.keys() - {each.names[-1] for each in videos if each.exists})],
@@ -122,7 +124,7 @@ class History(RuleBasedStateMachine):
             self.build_anew: whole,
             self.repack: self.model.list_samples() and videos,
             self.take_down: present[1:] and unique,
-            self.damage: videos == listed and not any(each.restored for each in videos) and videos,
+            self.damage: videos == listed and not irreplaceable and videos,
             self.back_up: not self.backup and whole,
             self.restore_backup: self.backup and videos,
         }

@@ -59,16 +59,16 @@ def test_a_dataset_is_curated_to_its_end_and_trained_on_with_one_of_the_release(
 
 
 @pytest.mark.e2e
-def test_a_lost_block_and_a_damaged_layer_are_made_again(run: Run, folder: Path) -> None:
+def test_a_damaged_layer_loses_its_part_and_a_lost_block_is_made_again(run: Run, folder: Path) -> None:
     shutil.copytree("dataset", lost := folder / "lost")
     tar_path(lost, 0, "latents").write_bytes(b"")
+    done(run("verify", lost, "--forget", "layers"))
+    assert [layer_ledger_path(lost, "latents", part).exists() for part in (0, 1)] == [False, True]
     for file in (tar_path(lost, 1), ledger_path(lost, 1)):
         file.unlink()
 
     assert "repaired" in done(run("curate", *CONFIG, "--manifest", "manifest.parquet", "--out", lost))
     assert_same_content(lost, Path("dataset"), "base")
-    done(run("verify", lost, "--forget", "layers"))
-    assert not layer_ledger_path(lost, "latents", 0).exists()
 
 
 def test_a_layer_is_encoded_to_its_end(run: Run, folder: Path) -> None:

@@ -11,6 +11,7 @@ from faceloom.curation._reselect.block import Question
 from faceloom.curation._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
 from faceloom.curation.exports._precuts import Precut
+from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.decisions import read_decisions
@@ -40,7 +41,9 @@ def list_exported():
 
 def list_samples(build):
     rows = faceloom.open(build).samples(["source_key", "clip_id", "review_cut", "person"]).to_pylist()
-    assert sorted(path.stem for path in build.glob("export/videos/*.mp4")) == sorted(row["clip_id"] for row in rows)
+    twins = find_exported_twins(build / "dataset", build / "export")  # an undone cut gets its old file back
+    exported = sorted(path.stem for path in build.glob("export/videos/*.mp4"))
+    assert exported == sorted(twins.get(row["clip_id"], row)["clip_id"] for row in rows)
     return {row.pop("source_key"): row for row in rows}
 
 

@@ -10,7 +10,7 @@ import pytest
 
 import faceloom
 from faceloom._review.state import NEW, State
-from faceloom.building._decisions.steps import bring_decisions
+from faceloom.building._decisions.steps import bring_decisions, expect_footage
 from faceloom.curation.audit.apply import apply
 from faceloom.curation.audit.explain import explain
 from faceloom.curation.audit.sql import ask
@@ -238,8 +238,9 @@ def test_a_drop_follows_its_file_when_another_takes_the_name(tmp_path):
     old, now = of_file(OLD, "1:a"), [of_file(NEW_TALK, "1:b"), of_file(OTHER, "1:a")]
     before = DatasetRecord.load(root := embedded_dataset(tmp_path / "set", old))
     decide(root, "drop", "talk.mp4", 0)
+    expect_footage(root)
     revise(embedded_dataset(root, old, *now), before, old)
     bring_decisions(cut := embedded_dataset(tmp_path / "cut", *now), root)
     assert bring_decisions(root, None)
     assert not bring_decisions(root, None)
-    assert dropped(cut) == dropped(root) == {ids(NEW_TALK)[0], *ids(OTHER)}
+    assert dropped(cut) == dropped(root) == set(ids(OTHER))
