@@ -162,7 +162,7 @@ _S3, _ANY_SERVICE = create_backend_app("s3"), DomainDispatcherApplication(create
 
 
 def _serve(environ: WSGIEnvironment, start: StartResponse) -> Any:
-    """Moto's own choice of the service takes a quarter of its time."""
+    """Moto's own choice of the service is slow."""
     return (_S3 if "/s3/aws4_request" in environ.get("HTTP_AUTHORIZATION", "") else _ANY_SERVICE)(environ, start)
 
 

@@ -35,8 +35,10 @@ CLIPS = pa.schema(
         "box": pa.list_(pa.float64()),
     }
 )
-_OF_LEDGER = pa.schema([*CLIPS, *((name, pa.string()) for name in ("of_clip", "file_checksum")), ("part", pa.int32())])
-_OF_CLIP = ["clip_id", "part", "dataset", "source_key", "path"]
+_OF_LEDGER = pa.schema(
+    [*CLIPS, *((name, pa.string()) for name in ("of_clip", "file_checksum", "duplicate_of")), ("part", pa.int32())]
+)
+_OF_CLIP = ["clip_id", "part", "dataset", "source_key", "path", "duplicate_of"]
 _UNKNOWN = "unknown"
 
 

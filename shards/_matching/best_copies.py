@@ -46,6 +46,8 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         return copies
     with writing(root, command, command):
         record = DatasetRecord.load_complete(root)
+        if any(each.cause in ("rows", "labels") for each in record.history[-1:]):  # old tracks may count again
+            copies = SCHEMA.empty_table()
         copies = _update(Search(root, record), copies, Replaced(root, record))
         write_copies(root, copies, record.checksum)
     return copies

@@ -80,6 +80,12 @@ def test_neither_a_limit_nor_another_list_removes_a_row(listed):
     assert update(listed, BEN, ANNA, limit=1) == BOTH
 
 
+def test_footage_stays_while_its_duplicate_is_listed(listed):
+    listed.put("same", 0)
+    assert update(listed, ANNA, BEN, "same.mp4,0,,,") == update(listed, BEN, "same.mp4,0,,,") == BOTH
+    assert update(listed, BEN) == BOTH[1:]
+
+
 def test_a_build_that_remembers_no_list_goes_by_its_last_listing(listed):
     (listed.dataset / "sources.parquet").unlink()
     assert update(listed, ANNA) == BOTH[:1]

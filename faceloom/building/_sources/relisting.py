@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from faceloom.building._footage import is_list
 from faceloom.building._request import Request
 from faceloom.building._sources.run import tell
-from faceloom.building._sources.tables import Flags, among, flags, look_up, stamp_paths
+from faceloom.building._sources.tables import Flags, among, flags, hash_originals, look_up, stamp_paths
 from faceloom.curation._revisions import hash_listed
 from faceloom.curation.manifest._survey import MISSING, current_survey, hash_version
 from faceloom.curation.manifest.clips import open_manifest
@@ -109,12 +109,15 @@ class Relisting:
         paths = pc.coalesce(last["path"], clips["path"])
         # The row of a missing file is not removed when other footage gets its name.
         follows = is_own & is_same & ~(flags(last["missing"]) & among(paths, listed["path"]))
-        goes = follows & ~is_listed
+        present = pa.array(hash_sources(listed))
+        # A duplicate was rejected for the sake of its original, whose samples it needs.
+        is_needed = among(clips["source"], hash_originals(clips.filter(is_listed))) & ~among(clips["source"], present)
+        goes = follows & ~is_listed & ~is_needed
         if current_survey().has_unread_rows:  # one of them may name a missing file
             goes[goes.copy()] = stamp_paths(paths.filter(goes))["size"] != MISSING
         self._is_out |= goes
         self._stays = ~is_listed & ~self._is_out
-        concerned = among(sources, pa.array(hash_sources(listed))) | among(sources, clips["source"].filter(is_own))
+        concerned = among(sources, present) | among(sources, clips["source"].filter(is_own))
         has_others = among(sources, clips["source"].filter(~is_listed & ~follows & (~self._is_out | is_own)))
         lists = pc.if_else(concerned, np.where(has_others, _NO_LIST, name), self.seen["list"])
         self.seen = with_columns(self.seen, list=lists)
