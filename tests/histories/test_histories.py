@@ -1,6 +1,7 @@
 """Random histories of a build. A plain model says what training and the export should hold after each command.
 
 ``FACELOOM_HISTORIES=100`` runs so many, and ``FACELOOM_SEED`` chooses others.
+Add ``--timeout 0``, and ``-m slow`` for S3.
 """
 
 import os
