@@ -475,7 +475,9 @@ def _read_clips(
     finder: judged.Finder,
 ) -> list[KeptClip]:
     (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
-    barred = partial(taken_down.has_file, corpora=ledger["dataset"].unique().to_pylist())
+    # The other video of a pair may be from a corpus that has no sample here.
+    every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+    barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())
     rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
     captions = captions_for(known, part, rows, caption)
     references = _references([row for row in rows if row["clip_id"] not in hidden])

@@ -5,6 +5,7 @@ Add ``--timeout 0``, and ``-m slow`` for S3.
 """
 
 import os
+import re
 import shutil
 import tempfile
 from collections import Counter
@@ -237,14 +238,16 @@ class History(RuleBasedStateMachine):
         parts = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
         part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
         held = self.studio.takes(part)
+        lacking = [each for each in self.model.videos if newest[each.takes[0]] in held and not each.exists]
+        key = lacking and self.find_key(lacking[0])
         file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(part)
         data = bytearray((path := self.studio.dataset / file).read_bytes())
         data[len(data) // 2] ^= 1
         path.unlink() if self.random.random() < 0.5 else path.write_bytes(bytes(data))
         self.told.append(file)
         assert "--repair" in self.studio.run("verify")[1]
-        if lacking := [each for each in self.model.videos if newest[each.takes[0]] in held and not each.exists]:
-            with pytest.raises(UserError, match=r"lacks .*\.mp4.*--forget shards"):
+        if lacking:
+            with pytest.raises(UserError, match=rf"lacks .*{re.escape(key)}.*--forget shards"):
                 self.studio.build(repair=True)
             self.succeed("verify", "--forget", "shards")
             self.model.videos = [each for each in self.model.videos if each not in lacking]

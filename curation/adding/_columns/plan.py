@@ -23,7 +23,7 @@ from faceloom.curation.measure.base import Measure
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import counting
-from faceloom.shards._contents.clips import ClipTable, joined
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.measures import (
     MEASURES_FOLDER,
@@ -117,8 +117,9 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
     differently.
     """
     base = DatasetRecord.load_complete(dataset)
-    if base.shards and kept_out(dataset):
-        refuse_put_back(dataset, joined(ClipTable(dataset).samples(COLUMNS)))
+    if kept_out(dataset):
+        table = SampleTable(dataset, base)
+        refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
     record = _record(own, config.measures[own.declaration.name], base)
     taken = taken_names(dataset, base, record.name)
     for column in record.columns:
