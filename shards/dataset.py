@@ -119,6 +119,14 @@ class _Revision(Record):
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
     """Whether only the cuts of reviewers have changed, and not the footage."""
 
+    def without(self, rows: set[str]) -> "_Revision":
+        """The revision that does not replace these ``rows``."""
+        return (
+            self.model_copy(update={"replaced": tuple(row for row in self.replaced if row not in rows)})
+            if rows
+            else self
+        )
+
 
 _Cause = Literal["growth", "revision", "cut", "takedown", "repair", "labels", "rows"]
 
@@ -171,13 +179,7 @@ class DatasetRecord(SealedRecord):
     def _replacements(self) -> list[_Revision]:
         """What does not count: the revisions without the ``restored`` rows, and last the ``unlisted`` rows."""
         back = set(self.restored)
-        staying = (
-            each.model_copy(update={"replaced": tuple(row for row in each.replaced if row not in back)})
-            if back
-            else each
-            for each in self.revisions
-        )
-        return [*staying, *filter(None, [self.unlisted])]
+        return [*(each.without(back) for each in self.revisions), *filter(None, [self.unlisted])]
 
     def _succeeding(self, before: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
         """The same record with the history of ``before``, and with the change since."""

@@ -38,7 +38,7 @@ _IDS = pa.schema([("clip_id", pa.string())])
 def export_beside(dataset: Path) -> Export | None:
     """The export of the build that made ``dataset``, if there is one. Raises :class:`UserError` if there is no dataset."""
     folder = Beside.of(dataset).export
-    return None if folder is None else _ExportFiles(dataset, folder).for_page()
+    return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
 
 
 @contextmanager
@@ -68,7 +68,7 @@ def update_page(dataset: Path, page: Path) -> None:
             export.update_catalogue()
         if page.is_file() and stamp.encode() in read_bytes(page):
             return
-        shown = export.for_page() if export else None
+        shown = export.for_page(dataset) if export else None
         written = write_page(dataset, page, export=shown, stamp=stamp, _on_cluster=True, _sparing=True)
     if written._account is not None:
         keep_account(dataset, ledger, written._account)
@@ -80,8 +80,6 @@ class _ExportFiles:
     def __init__(self, dataset: Path, folder: Path) -> None:
         self.folder, self._catalogue = folder.absolute(), Catalogue(dataset.absolute())
         self._twins: dict[str, dict[str, Any]] = {}
-        with suppress(UserError):
-            self._twins = find_exported_twins(dataset, folder)
         self.versions = versions = file_versions(fragment_path(folder, 0).parent)
         self._extract = Extract(
             "exported",
@@ -93,7 +91,9 @@ class _ExportFiles:
     def update_catalogue(self) -> None:
         self._catalogue.update([self._extract], map_tasks)
 
-    def for_page(self) -> Export:
+    def for_page(self, dataset: Path) -> Export:
+        with suppress(UserError):
+            self._twins = find_exported_twins(dataset, self.folder)
         return Export(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
     def _find_video(self, clip: str) -> Path | None:

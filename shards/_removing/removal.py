@@ -257,18 +257,10 @@ class _Removal:
     def _forget(self, record: DatasetRecord) -> dict[str, object]:
         """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
         gone = set(self._rows["clip_id"].to_pylist())
-
-        def staying(ids: tuple[str, ...]) -> tuple[str, ...]:
-            return tuple(clip for clip in ids if clip not in gone)
-
-        unlisted, *revisions = (
-            each and each.model_copy(update={"replaced": staying(each.replaced)})
-            for each in (record.unlisted, *record.revisions)
-        )
         return {
-            "revisions": tuple(revisions),
-            "unlisted": unlisted,
-            "restored": staying(record.restored),
+            "revisions": tuple(each.without(gone) for each in record.revisions),
+            "unlisted": record.unlisted and record.unlisted.without(gone),
+            "restored": tuple(clip for clip in record.restored if clip not in gone),
             "grown_from": {},
         }
 

@@ -581,13 +581,10 @@ class _Choice:
         ledger, sources = self._ledger, _qualified(self._ledger, "source_key")
         has_name = pc.ends_with(ledger["path_now"], f"/{name}").fill_null(False).to_numpy()
         keys = pc.binary_join_element_wise("/", ledger["source_key"], "")
-        is_renamed = pc.not_equal(
-            *(pc.replace_substring_regex(each, "(?s)^.*/", "") for each in (keys, ledger["path_now"]))
-        )
         today = has_name & ~pc.ends_with(keys, f"/{name}").fill_null(False).to_numpy()
         if not rows.any() and today.any() and len(paths := ledger["path_now"].filter(has_name).unique()) > 1:
             raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
-        rivals = (today | _equal(ledger["path_now"], name)) & is_renamed.fill_null(False).to_numpy()
+        rivals = (today | _equal(ledger["path_now"], name)) & self._is_renamed
         if rivals.any() and not _equal(sources, name).any():
             meant = (rows | rivals) & ~ledger["replaced"].to_numpy()
             files = zip(
@@ -596,6 +593,11 @@ class _Choice:
             if len(names := sorted({*{file: source for file, source in files if file}.values()})) > 1:
                 raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(names)}")
         return rows if rows.any() else np.asarray(today, bool)
+
+    @cached_property
+    def _is_renamed(self) -> npt.NDArray[np.bool_]:
+        names = (pc.replace_substring_regex(self._ledger[each], "(?s)^.*/", "") for each in ("source_key", "path_now"))
+        return np.asarray(pc.not_equal(*names).fill_null(False), bool)
 
     def _inside(self, name: str) -> npt.NDArray[np.bool_]:
         """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""

@@ -8,6 +8,7 @@ import faceloom
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.reader import ShardedDataset
+from tests.histories import test_identity
 from tests.histories.test_repair import lasting
 
 HEADINGS, ANNA, BEN = "path,start,caption,licence,person", "0.mp4,0,One.,CC0,anna", "2.mp4,0,Two.,CC0,ben"
@@ -24,10 +25,7 @@ def listed(studio):
 
 def update(studio, *rows, name="talks.csv", **options):
     studio.write_list(HEADINGS, *rows, name=name)
-    studio.build(**options)
-    trained = studio.trained()
-    assert studio.exported() == trained
-    return trained
+    return test_identity.update(studio, **options)
 
 
 @pytest.mark.parametrize("asked", [("--licence", "CC BY"), ("--person", "ada")])

@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.rules.table import NOT_IN_PHOTOS
-from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._contents.clips import ClipTable, joined
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.tracks import track_of
@@ -47,7 +47,7 @@ def shares_of(dataset: Path, people: pa.Table) -> Shares:
     people, parts = people.select(["clip_id", "lane", "t0_s", "track", "person"]), people["part"].to_numpy()
     blocks = (rows for _, rows in clips.blocks(_COLUMNS))
     for first in range(0, len(clips.parts), VOLUME_BLOCKS):
-        ledger = pa.concat_tables(islice(blocks, VOLUME_BLOCKS), promote_options="permissive").combine_chunks()
+        ledger = joined(islice(blocks, VOLUME_BLOCKS))
         lanes = people.filter((first <= parts) & (parts < first + VOLUME_BLOCKS))
         kept = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
         owners = lanes["person"].take(pc.index_in(track_of(kept), lanes["track"]))

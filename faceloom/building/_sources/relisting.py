@@ -53,7 +53,8 @@ class Relisting:
         is_whole = plan._listed.count(request.limit) == plan._listed.clips
         if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
             self._follow_list(listed, is_listed)
-        find_restored(plan.out, plan.record, request.restore)  # refuses a wrong key
+        if request.restore:
+            find_restored(plan.out, plan.record, request.restore)  # refuses a wrong key
 
     def count(self) -> dict[str, int]:
         """The numbers of clips, for ``--plan``."""
