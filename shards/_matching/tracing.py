@@ -50,8 +50,12 @@ class Tracing:
         places = [place for each in filter(is_about_footage, decisions) for place in (*each.places, *each.others)]
         is_named = pc.field("source_key").isin(pa.array({place.source for place in places}, pa.string()))
         self._old = renaming.old.filter(is_named)
-        sides = [self._old, renaming.new.filter(is_named)] if renaming.earlier == renaming.dataset else [self._old]
-        of_rows = {row["clip_id"]: row["file"] for rows in sides for row in rows.to_pylist()}
+        of_old, self._of_new = (
+            {row["clip_id"]: row["file"] for row in rows.to_pylist()}
+            for rows in (self._old, renaming.new.filter(is_named))
+        )
+        self._is_inherited = renaming.earlier != renaming.dataset
+        of_rows = of_old if self._is_inherited else of_old | self._of_new
         self._of_rows, self._files = of_rows, dict[Place, str]()
         for place in (each for each in places if each.t0_s is not None):
             if file := place.file or of_rows.get(place.sample) or renaming.before.get((place.dataset, place.source)):
@@ -82,7 +86,9 @@ class Tracing:
         source, now = (place.dataset, place.source), self._renaming.sources
         is_here = not place.file and now.get(source) == file
         names = [name for name in self._renaming.by_file.get(file, ()) if name != source or not is_here]
-        if is_here or place.file or not (names or source in now):
+        if is_here and self._is_inherited and self._of_new.get(place.sample) != file:
+            yield place.model_copy(update={"sample": None})  # this dataset may give that id to other footage
+        elif is_here or place.file or not (names or source in now):
             yield place
         else:
             yield from self._pin(place, file, decision)

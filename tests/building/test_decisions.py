@@ -61,7 +61,8 @@ def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, n
         with pytest.raises(UserError, match=r"new decisions of .* cannot be taken over: .* is in use"):
             bring_decisions(new, old)
     bring_decisions(new, old)
-    assert (read_decisions(new), dropped_times(new)) == ([drop, undone, later], [("b", 5), ("b", 9)])
+    assert [each.id for each in read_decisions(new)] == [drop.id, undone.id, later.id]
+    assert dropped_times(new) == [("b", 5), ("b", 9)]
 
 
 def test_the_later_decision_wins_and_an_undo_follows_its_decision_whatever_the_clocks_say(old, new):

@@ -116,3 +116,16 @@ def test_the_export_follows_a_restored_backup(studio, tmp_path, takes_down):
         assert (studio.run("takedown", "--source", "0.mp4", "--reason", "asked")[0], studio.stored()) == (0, {4})
     studio.put("new", 2)  # its sample gets the id that take 1 had
     assert update(studio) == plain(0, 2, 4)[takes_down:]
+
+
+def test_an_inherited_drop_spares_other_footage_that_gets_the_id_of_its_sample(studio):
+    studio.put("a", 0)
+    studio.build()
+    studio.put("a", 1)
+    studio.build()
+    studio.decide("drop", 1)
+    old, studio.out = studio.out, studio.out.with_name("second")
+    studio.put("b", 4)
+    assert update(studio, reuse=old) == plain(4)
+    studio.put("a", 2)
+    assert update(studio) == plain(2, 4)
