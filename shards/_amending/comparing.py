@@ -23,7 +23,7 @@ from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import list_replaced
-from faceloom.shards._format.sources import Moves, hash_sources
+from faceloom.shards._format.sources import Moves, hash_sources, hash_texts
 from faceloom.shards.dataset import DatasetRecord
 
 Row = dict[str, Any]
@@ -39,6 +39,7 @@ _OF_LEDGER = pa.schema(
     [*CLIPS, *((name, pa.string()) for name in ("of_clip", "file_checksum", "duplicate_of")), ("part", pa.int32())]
 )
 _OF_CLIP = ["clip_id", "part", "dataset", "source_key", "path", "duplicate_of"]
+_START = ["dataset", "source_key", "t0_s"]
 _UNKNOWN = "unknown"
 
 
@@ -47,6 +48,8 @@ class Difference:
     """``clips`` has the ledger's clips, their ``source``, and whether each is ``listed``, or has ``moved`` in time."""
 
     clips: pa.Table
+    revised: pa.Array
+    """The sources of the replaced clips that are still listed, under new ids."""
     labels: dict[int, dict[str, Row]] = field(default_factory=dict)
     """By part and id, the new :data:`LABELS` of the clips that differ."""
 
@@ -66,9 +69,11 @@ def compare_rows(
         IdIndex(list_replaced(record.revisions)),
         Moves(root) if len(absent) else None,
     )
-    tables, lost, labels = [], [], defaultdict[int, dict[str, Row]](dict)
+    tables, lost, former, labels = [], [], [], defaultdict[int, dict[str, Row]](dict)
     for batch in _read_rows(root):
-        rows = batch.filter(pc.and_(batch["of_clip"].is_null(), replaced.find(batch["clip_id"]).is_null()))
+        is_clip, counts = batch["of_clip"].is_null(), replaced.find(batch["clip_id"]).is_null()
+        rows = batch.filter(pc.and_(is_clip, counts))
+        former.append(batch.select(_START).filter(pc.and_not(is_clip, counts)))
         at = index.find(rows["clip_id"])
         if moves is not None:
             is_same = pc.equal(moves.follow(rows)["path"], known["path"].take(at))
@@ -93,7 +98,10 @@ def compare_rows(
     clips = pa.concat_tables(tables)
     is_found, has_moved = (pc.is_in(clips["clip_id"], pa.array(ids, pa.string())) for ids in (found, moved))
     clips = with_columns(clips, source=hash_sources(clips), listed=pc.or_(clips["listed"], is_found), moved=has_moved)
-    return Difference(clips, dict(labels))
+    old = pa.concat_tables(former)
+    near = listed.select(_START).filter(pc.is_in(listed["source_key"], old["source_key"]))
+    revised = old.filter(np.isin(hash_texts(*old.columns), hash_texts(*near.columns)))
+    return Difference(clips, pa.array(hash_sources(revised)), dict(labels))
 
 
 def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> tuple[str, ...]:

@@ -73,6 +73,13 @@ def test_a_list_of_only_new_rows_removes_nothing(listed, name):
         assert update(listed, "4.mp4,0,Four.,CC0,anna", name=name) == [*BOTH, (4, "Four.")]
 
 
+def test_a_list_stays_the_same_list_when_its_only_file_changes(listed):
+    listed.put(0, 1)
+    (listed.footage / "2.mp4").unlink()
+    assert update(listed, ANNA) == [(1, "One.")]
+    assert update(listed, ANNA, BEN) == [(1, "One."), (2, "Two.")]
+
+
 def test_neither_a_limit_nor_another_list_removes_a_row(listed):
     assert update(listed, ANNA, name="some.csv") == update(listed, ANNA, name="some.csv") == BOTH
     assert update(listed, BEN, ANNA, limit=1) == BOTH

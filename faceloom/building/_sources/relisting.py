@@ -52,7 +52,7 @@ class Relisting:
         self._is_out, self._stays = self._was_out & ~is_listed, np.zeros(len(is_listed), bool)
         is_whole = plan._listed.count(request.limit) == plan._listed.clips
         if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
-            self._follow_list(listed, is_listed)
+            self._follow_list(listed, is_listed, found.revised)
         if request.restore:
             find_restored(plan.out, plan.record, request.restore)  # refuses a wrong key
 
@@ -101,12 +101,13 @@ class Relisting:
                 find_restored(root, DatasetRecord.load(root), keys),
             )
 
-    def _follow_list(self, listed: pa.Table, is_listed: Flags) -> None:
+    def _follow_list(self, listed: pa.Table, is_listed: Flags, revised: pa.Array) -> None:
         footage, clips, sources = self._request.footage, self._clips, self.seen["source"]
         name = hash_version(str(footage if is_remote(footage) else footage.resolve()))
         last = look_up(self.seen, clips["source"])
         is_own = flags(pc.equal(last["list"], name)) | self._guess_own(flags(last["list"].is_null()))
         is_same = (is_own & (is_listed | flags(clips["moved"]))).any()
+        is_same |= flags(pc.equal(look_up(self.seen, revised)["list"], name)).any()
         paths = pc.coalesce(last["path"], clips["path"])
         # The row of a missing file is not removed when other footage gets its name.
         follows = is_own & is_same & ~(flags(last["missing"]) & among(paths, listed["path"]))
