@@ -14,7 +14,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import make_folder, read_bytes
-from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LayerFile, part_name
+from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.schema import _TOKENS_FROM, ADDED_LAYERS, BASE_LAYER
 from faceloom.storage.location import AnyPath, location
 
@@ -54,7 +54,7 @@ def how_to_replace(layer: str) -> str:
     """The remedy for a layer that is not the one wanted."""
     if layer not in ADDED_LAYERS:
         return "encode it again under another name"
-    return f"delete {LAYERS_FOLDER}/{layer}* and {SHARD_FOLDER}/*.{layer}.* in the dataset and add the layer again"
+    return f"run `faceloom verify DATASET --forget {LAYERS_FOLDER}/{layer}` and add the layer again"
 
 
 def added_layer_of(field: str) -> str | None:

@@ -39,7 +39,7 @@ def verify(
             metavar="NAME",
             help="Accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
             "of training returns. For shards, the damaged blocks are emptied. For layers, analysis and "
-            "dataset.json, what is damaged is deleted.",
+            "dataset.json, what is damaged is deleted. layers/NAME and measures/NAME are deleted whole.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -79,13 +79,16 @@ def _advise_repair(dataset: Path, files: list[str]) -> str:
 def _forget(dataset: Path, names: list[str]) -> None:
     from faceloom.shards._contents.presence import forget_lost
     from faceloom.shards._format.leases import writing
-    from faceloom.shards._repairing.discarding import DISCARDABLE, discard_damaged
+    from faceloom.shards._repairing.discarding import DISCARDABLE, WHOLE, discard_damaged, discard_whole
     from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 
     names = [name.rstrip("/") for name in names]
     for name in filter(names.__contains__, DISCARDABLE):
         typer.echo(f"{name}: deleted {counted(discard_damaged(dataset, name), 'damaged part')}", err=True)
-    if not (names := [name for name in names if name not in DISCARDABLE]):
+    for name in (whole := [name for name in names if name.startswith(WHOLE)]):
+        discard_whole(dataset, name)
+        typer.echo(f"deleted {name}", err=True)
+    if not (names := [name for name in names if name not in (*DISCARDABLE, *whole)]):
         return
     DatasetRecord.load(dataset)  # no lease is written into a folder that is not a dataset
     with writing(dataset, "verify"):

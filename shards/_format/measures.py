@@ -323,7 +323,7 @@ def _part_names(folder: Path) -> list[str]:
 
 
 def _start_over(folder: Path) -> str:
-    return f"delete {folder} and run `faceloom measure` again"
+    return f"run `faceloom verify {folder.parent.parent} --forget {MEASURES_FOLDER}/{folder.name}`, and measure again"
 
 
 def _sha256(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""Deletes damaged files that their own command makes again, or that the dataset does not need."""
+"""Deletes files that their own command makes again, or that the dataset does not need."""
 
 import re
 from contextlib import suppress
@@ -7,14 +7,17 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.shards._format.analysis import ANALYSIS_FOLDER, part_of, remove_analysis
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.measures import MEASURES_FOLDER, measure_lease
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import read_bytes, remove_files
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards._format.storage import file_names, read_bytes, remove_files, remove_folder
+from faceloom.shards.dataset import RECORD_NAME, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names, layer_record_path
 from faceloom.shards.verify import verify
 
 DISCARDABLE = (RECORD_NAME, LAYERS_FOLDER, ANALYSIS_FOLDER)
+WHOLE = (f"{LAYERS_FOLDER}/", f"{MEASURES_FOLDER}/")
+"""How the names begin that :func:`discard_whole` takes."""
 
 
 def discard_damaged(root: Path, name: str) -> int:
@@ -34,6 +37,33 @@ def discard_damaged(root: Path, name: str) -> int:
         for part in (parts := {part for part in found if part is not None}):
             remove_analysis(root, part)
         return len(parts)
+
+
+def discard_whole(root: Path, name: str) -> None:
+    """Delete ``layers/NAME`` or ``measures/NAME``, damaged or not. After an interruption, call it again.
+
+    Raises :class:`UserError` if the dataset has no such thing, or if a command is writing it.
+    """
+    DatasetRecord.load(root)
+    folder, _, which = name.partition("/")
+    there = sorted({file.removesuffix(".json") for file in file_names(root / folder) if not file.startswith(".")})
+    if which not in there:
+        raise UserError(f"{root} has no {name} (it has: {', '.join(there) or 'none'})")
+    if folder == MEASURES_FOLDER:
+        with measure_lease(root, which):
+            _remove_whole(root / name)
+        return
+    with writing(root, "verify", which):
+        remove_files([layer_record_path(root, which)])  # first, so that no reader opens half a layer
+        own = re.compile(rf"part-\d+\.{re.escape(which)}\.(?:tar|parquet)")
+        remove_files([root / SHARD_FOLDER / file for file in file_names(root / SHARD_FOLDER) if own.fullmatch(file)])
+        _remove_whole(root / name)
+
+
+def _remove_whole(folder: Path) -> None:
+    remove_folder(folder)
+    if file_names(folder):
+        raise UserError(f"{folder} cannot be deleted; fix its permissions, then run this again")
 
 
 def _discard_layer(root: Path, layer: str, damaged: set[str]) -> int:

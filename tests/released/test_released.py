@@ -71,6 +71,17 @@ def test_a_damaged_layer_loses_its_part_and_a_lost_block_is_made_again(run: Run,
     assert_same_content(lost, Path("dataset"), "base")
 
 
+def test_a_layer_is_removed_by_its_name(run: Run, folder: Path) -> None:
+    shutil.copytree("dataset", bare := folder / "bare")
+    assert "has no layers/.. (it has: latents)" in run("verify", bare, "--forget", "layers/..")[2]
+
+    done(run("verify", bare, "--forget", "layers/latents"))
+
+    assert not list(bare.rglob("*latents*"))
+    done(run("verify", bare))
+    assert_same_content(bare, Path("dataset"), "base")
+
+
 def test_a_layer_is_encoded_to_its_end(run: Run, folder: Path) -> None:
     half = folder / "half_encoded"
     shutil.copytree("dataset", half)

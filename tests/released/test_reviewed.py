@@ -63,6 +63,17 @@ def test_its_command_changes_only_card_inventory_and_sources_and_brings_nobody_b
     assert prompts(BUILT) == ["zxq, a man in a car"]
 
 
+def test_a_measure_is_removed_by_its_name(run):
+    measure, *others = sorted(DATASET.glob("measures/*"))
+    (measure / "measure.json").write_text("{")
+    assert f"--forget measures/{measure.name}" in run("verify", BUILT)[1]
+
+    done(run("verify", BUILT, "--forget", f"measures/{measure.name}"))
+
+    assert sorted(DATASET.glob("measures/*")) == others
+    done(run("verify", BUILT))
+
+
 def test_it_resumes_before_its_copies_and_its_command_repairs_prompts_captions_and_the_choice(run):
     answers = json.loads(Path("answers.json").read_text())
     (DATASET / "copies.parquet").unlink()  # as if the release had been killed
