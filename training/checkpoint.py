@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import TracebackType
@@ -62,6 +63,7 @@ INTERIM = "interim"
 """A checkpoint with this fact only limits what a crash costs. The next one replaces it, and it pushes out no other."""
 _FORMAT = 1
 _METADATA = ".metadata"
+_SKIPPING = "skipping a damaged checkpoint: %s"
 _READ_BYTES = 1 << 24
 # Long enough for very slow disks; heartbeats end a run whose rank hangs.
 _WRITE_TIMEOUT = timedelta(hours=2)
@@ -105,22 +107,18 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
                 raise UserError(f"{path / name} is cut short, so {path} is not a whole checkpoint")
     except FileNotFoundError:
         raise UserError(f"{path / RECORD} is missing, so {path} is not a whole checkpoint") from None
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        if isinstance(error, OSError) and is_remote(path):
-            raise
+    except (ValueError, KeyError, TypeError, NotADirectoryError) as error:
         raise UserError(f"{path / RECORD} cannot be read ({error}), so {path} is not a whole checkpoint") from None
+    except OSError as error:
+        if is_remote(path):
+            raise
+        raise _UnreadableError(f"{path / RECORD} cannot be read ({error}); fix this and try again") from None
     return checkpoint
 
 
 def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
     """The newest whole checkpoint in ``folder``. Newer ones that are damaged are named in a warning."""
-    folder = location(folder)
-    for path in _steps(folder):
-        try:
-            return read_checkpoint(path)
-        except UserError as error:
-            logger.warning("skipping a damaged checkpoint: %s", error)
-    return None
+    return _find_whole(_steps(location(folder)))
 
 
 class Checkpoints:
@@ -146,6 +144,10 @@ class Checkpoints:
         self._pending: _Save | None = None
         self._failed: str | None = None
         self._loaded: Path | None = None
+        self._damaged: set[Path] = set()
+        """Checkpoints with a wrong checksum. They count as absent until they are written again."""
+        self._checked: Checkpoint | None = None
+        """The next load need not compare the checksums of this one again."""
         self._saved_at = time.monotonic()
         self._scratch: Scratch | None = None
         """Where files are written before they are uploaded."""
@@ -197,7 +199,29 @@ class Checkpoints:
     def latest(self) -> Checkpoint | None:
         """The newest whole checkpoint, the same on all ranks. Newer ones that are damaged are named in a warning."""
         self.wait()
-        return self._agree(lambda: latest_checkpoint(self._folder) if self._rank == 0 else None)[0]
+        return self._agree(lambda: _find_whole(self._list_steps()) if self._rank == 0 else None)[0]
+
+    def find_resumable(self) -> Checkpoint | None:
+        """Like :meth:`latest`, but also skips checkpoints with a wrong checksum. None means that none was ever saved.
+
+        Raises :class:`UserError` if all are damaged, or if the storage fails, which says nothing about a checkpoint.
+        """
+        while (checkpoint := self.latest()) is not None:
+            try:
+                with self._verified(checkpoint):
+                    # A copy may be evicted and fetched again before it is loaded.
+                    self._checked = None if is_remote(checkpoint.path) else checkpoint
+                    return checkpoint
+            except _DamagedError as error:
+                self._damaged.add(checkpoint.path)
+                if self._rank == 0:
+                    logger.warning(_SKIPPING, error)
+        if self._agree(lambda: self._rank == 0 and bool(_steps(self._folder)))[0]:
+            raise UserError(
+                f"every checkpoint in {self._folder} is damaged; restore one from a backup, or choose another --out to "
+                "start again"
+            )
+        return None
 
     def load(self, checkpoint: Checkpoint, tensors: Mapping[str, Any]) -> None:
         """Overwrite ``tensors``, nested as for :meth:`save`, with what ``checkpoint`` holds under the same names.
@@ -209,17 +233,16 @@ class Checkpoints:
         """
         self.wait()
         flat = dict(_flatten(tensors))
-        with ExitStack() as reading:
-            try:
-                folder = self._agree(lambda: reading.enter_context(self._verified(checkpoint)))[self._rank]
+        try:
+            with self._verified(checkpoint) as folder:
                 reader = FileSystemReader(folder)
                 _check_fit(checkpoint.path, reader.read_metadata().state_dict_metadata, flat)
                 dcp_load(flat, storage_reader=reader, process_group=self._group)
-            except (_RanksFailedError, CheckpointException) as error:
-                instead = "run the same command again to resume from an earlier checkpoint"
-                # The cause may also be the storage or the disk of the cache.
-                remedy = "fix this, or delete" if is_remote(checkpoint.path) else "delete"
-                raise UserError(f"{_why(error)}; {remedy} {checkpoint.path} and {instead}") from None
+        except _DamagedError as error:
+            raise UserError(f"{error}; with --resume, its run continues from an earlier checkpoint") from None
+        except (_RanksFailedError, CheckpointException) as error:
+            raise UserError(f"{_why(error)}; fix this, and run the same command again with --resume") from None
+        self._checked = None
         self._loaded = checkpoint.path
 
     def close(self) -> None:
@@ -277,7 +300,7 @@ class Checkpoints:
             return False
         shutil.rmtree(written, ignore_errors=True)
         with suppress(UserError):
-            if read_checkpoint(target).facts == facts:
+            if target not in self._damaged and read_checkpoint(target).facts == facts:
                 return True
         if is_remote(target):  # whose files are overwritten one by one
             _discard(target, _temporary(target))
@@ -302,6 +325,7 @@ class Checkpoints:
             if target.exists():
                 _discard(target, self._folder / f".{target.name}.replaced.tmp")
             move_folder(written, target)
+        self._damaged.discard(target)
         try:
             self._purge()
         except OSError as error:
@@ -310,7 +334,7 @@ class Checkpoints:
     def _purge(self) -> None:
         kept, replaced = 0, False
         for path in _steps(self._folder):
-            whole = _whole(path)
+            whole = None if path in self._damaged else _whole(path)
             interim = whole is not None and INTERIM in whole.facts
             if kept == self._config.keep or (interim and replaced):
                 if path != self._loaded:
@@ -333,17 +357,31 @@ class Checkpoints:
         for path in self._folder.glob(".step-*.tmp"):
             shutil.rmtree(path)
 
+    def _list_steps(self) -> list[Path]:
+        return [path for path in _steps(self._folder) if path not in self._damaged]
+
     @contextmanager
     def _verified(self, checkpoint: Checkpoint) -> Iterator[Path]:
-        """The folder of ``checkpoint``, or a copy of it on this machine, after its checksums were compared."""
-        names = sorted(checkpoint.files)
+        """The folder of ``checkpoint``, or a copy of it on this machine, after all ranks have compared its checksums."""
+        is_copied = is_remote(checkpoint.path)
+        names = [] if checkpoint is self._checked else sorted(checkpoint.files)
+        if not is_copied:  # otherwise each machine has a copy of its own
+            names = names[self._rank :: dist.get_world_size()]
+        for _ in range(1 + is_copied):  # perhaps only the first copy is damaged
+            with ExitStack() as reading:
+                folder = self._agree(partial(self._open, checkpoint, reading))[self._rank]
+                wrong = self._agree(partial(_find_wrong_files, checkpoint, folder, names))
+                if not any(wrong):
+                    yield folder
+                    return
+                if is_copied:
+                    self._agree(partial(_remove_copies, folder, wrong[self._rank]))
+        raise _DamagedError(f"{checkpoint.path / max(wrong)[0]} is damaged: its checksum does not match")
+
+    def _open(self, checkpoint: Checkpoint, reading: ExitStack) -> Path:
         if not is_remote(checkpoint.path):
-            _verify(checkpoint, checkpoint.path, names[self._rank :: dist.get_world_size()])
-            yield checkpoint.path
-            return
-        with borrowed_folder(str(checkpoint.path), self._copies()) as copy:
-            _verify(checkpoint, copy, names)  # all of them, because each machine has a copy of its own
-            yield copy
+            return checkpoint.path
+        return reading.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
 
     def _agree(self, action: Callable[[], T]) -> list[T]:
         """Results of ``action`` by rank. An error on any rank is raised on every rank."""
@@ -389,6 +427,14 @@ class _RanksFailedError(UserError):
     """Errors of ranks, with the ranks' numbers."""
 
 
+class _DamagedError(UserError):
+    """A file was read, and its checksum is wrong."""
+
+
+class _UnreadableError(UserError):
+    """The disk fails or refuses, so nobody knows whether the checkpoint is whole."""
+
+
 def _flatten(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Tensor]]:
     for key, value in tree.items():
         if isinstance(value, Tensor):
@@ -405,13 +451,14 @@ def _describe(folder: Path, rank: int) -> dict[str, dict[str, int]]:
     return {path.name: {"bytes": path.stat().st_size, "crc32c": _crc32c(path)} for path in paths}
 
 
-def _verify(checkpoint: Checkpoint, folder: Path, names: Iterable[str]) -> None:
-    """Compare the checksums of files in ``folder``, which holds ``checkpoint`` or a copy of it."""
+def _find_wrong_files(checkpoint: Checkpoint, folder: Path, names: Iterable[str]) -> list[str]:
+    """Those of ``names`` whose checksum is wrong in ``folder``, which holds ``checkpoint`` or a copy of it."""
+    return [name for name in names if _crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
+
+
+def _remove_copies(folder: Path, names: Iterable[str]) -> None:
     for name in names:
-        if _crc32c(folder / name) != checkpoint.files[name]["crc32c"]:
-            if folder != checkpoint.path:
-                (folder / name).resolve().unlink(missing_ok=True)  # perhaps only the copy is damaged
-            raise OSError(f"{checkpoint.path / name} is damaged: its checksum does not match")
+        (folder / name).resolve().unlink(missing_ok=True)
 
 
 def _crc32c(path: Path) -> int:
@@ -437,6 +484,17 @@ def _check_fit(path: Path, stored: Mapping[str, Any], tensors: Mapping[str, Tens
                 f"{path}: {name} has shape {list(found.size)}, but {list(tensor.shape)} in this model; resume "
                 "with the configuration of that run"
             )
+
+
+def _find_whole(paths: Iterable[Path]) -> Checkpoint | None:
+    for path in paths:
+        try:
+            return read_checkpoint(path)
+        except _UnreadableError:
+            raise
+        except UserError as error:
+            logger.warning(_SKIPPING, error)
+    return None
 
 
 def _whole(path: Path) -> Checkpoint | None:
@@ -484,6 +542,6 @@ def _temporary(target: Path) -> Path:
 def _why(error: BaseException) -> str:
     if isinstance(error, CheckpointException):
         return "; ".join(f"rank {rank}: {_why(failure)}" for rank, (failure, _) in error.failures.items())
-    if isinstance(error, _RanksFailedError):
+    if isinstance(error, _RanksFailedError | _UnreadableError):
         return str(error)
     return f"{type(error).__name__}: {str(error).splitlines()[0] if str(error) else 'no message'}"

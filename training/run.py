@@ -105,7 +105,7 @@ class _Run:
     def _train(self, folder: Path) -> bool:
         config, world, out = self._config, self._world, self._job.out
         steps = sum(stage.steps for stage in config.stages)
-        checkpoint = self._checkpoints.latest()
+        checkpoint = self._checkpoints.find_resumable()
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
         metrics = Metrics(
             config.metrics,
@@ -141,6 +141,8 @@ class _Run:
                     metrics.say(f"stopped by a signal after step {position.step}; continue with --resume")
                     return False
                 checkpoint = self._checkpoints.latest()
+                if checkpoint is None or checkpoint.step != position.step:
+                    raise UserError(f"the checkpoint of step {position.step} is damaged; continue with --resume")
             if self._job.rehearsal:
                 dist.barrier()
                 _on_first_rank(world, partial(remove_folder, out / CHECKPOINTS))

@@ -268,7 +268,7 @@ def test_a_flipped_byte_is_refused_with_the_file_and_the_remedy(tmp_path: Path, 
     data = bytearray(path.read_bytes())
     data[len(data) // 2] ^= 1
     path.write_bytes(data)
-    with pytest.raises(UserError, match=rf"{path} is damaged.*delete {path.parent} and run"):
+    with pytest.raises(UserError, match=rf"{path} is damaged.*with --resume"):
         loaded_value(checkpoints)
     shutil.rmtree(path.parent)
     assert loaded_value(checkpoints) == 10.0

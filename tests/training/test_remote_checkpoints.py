@@ -102,6 +102,24 @@ def test_a_storage_that_does_not_answer_is_not_taken_for_a_damaged_checkpoint(s3
     assert loaded_value(checkpoints) == 20.0
 
 
+def test_resuming_goes_back_for_a_wrong_checksum_but_not_for_an_outage_or_a_bad_copy(
+    s3: Endpoint, alone: None, tmp_path: Path
+) -> None:
+    checkpoints = Checkpoints(location(URL), SYNCHRONOUS)
+    for step in (10, 20):
+        checkpoints.save(step, tensors(float(step)), {})
+    key = "run/checkpoints/step-00000020/__0_0.distcp"
+    whole = s3.objects(key)[""]
+    with s3.fault(f"GET .*{key}", faults.error("403 Forbidden", "AccessDenied")), pytest.raises(UserError):
+        checkpoints.find_resumable()
+    assert loaded_value(checkpoints) == 20.0
+    (copy,) = (path for path in tmp_path.rglob("*") if path.is_file() and path.read_bytes() == whole)
+    copy.write_bytes(whole[::-1])
+    assert checkpoints.find_resumable().step == 20
+    s3.client().put_object(Bucket=BUCKET, Key=key, Body=whole[::-1])
+    assert checkpoints.find_resumable().step == 10
+
+
 def test_a_damaged_file_is_refused_and_read_again_once_it_is_restored(s3: Endpoint, alone: None) -> None:
     checkpoints = Checkpoints(location(URL), SYNCHRONOUS)
     checkpoints.save(10, tensors(10.0), {})
@@ -110,7 +128,7 @@ def test_a_damaged_file_is_refused_and_read_again_once_it_is_restored(s3: Endpoi
     damaged = bytearray(whole)
     damaged[len(whole) // 2] ^= 1
     client.put_object(Bucket=BUCKET, Key=key, Body=bytes(damaged))
-    with pytest.raises(UserError, match=rf"{key} is damaged.*fix this, or delete {URL}/step-00000010 and run"):
+    with pytest.raises(UserError, match=rf"{key} is damaged.*with --resume"):
         loaded_value(checkpoints)
     client.put_object(Bucket=BUCKET, Key=key, Body=whole)
     assert loaded_value(checkpoints) == 10.0
