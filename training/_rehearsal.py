@@ -33,7 +33,7 @@ def shortened(job: Job, ranks: int) -> Job:
             update={"timesteps": config.validation.timesteps[:1], "video_steps": 1}
         ),
     }
-    return replace(job, config=config.model_copy(update=changes))
+    return replace(job, config=config.model_copy(update=changes), start=None)
 
 
 def clear(out: Path) -> None:

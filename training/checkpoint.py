@@ -328,16 +328,21 @@ class Checkpoints:
         self._damaged.discard(target)
         try:
             self._purge()
-        except OSError as error:
+        except (OSError, _UnreadableError) as error:
             logger.warning("an old checkpoint could not be deleted: %s", error)
 
     def _purge(self) -> None:
+        """Delete all checkpoints but the newest ones, the loaded one, and the last of each stage."""
         kept, replaced = 0, False
+        stages = set()
         for path in _steps(self._folder):
             whole = None if path in self._damaged else _whole(path)
             interim = whole is not None and INTERIM in whole.facts
+            is_last_of_stage = whole is not None and whole.facts.get("stage") not in stages
+            if whole is not None:
+                stages.add(whole.facts.get("stage"))
             if kept == self._config.keep or (interim and replaced):
-                if path != self._loaded:
+                if path != self._loaded and not is_last_of_stage:
                     _discard(path, _temporary(path))
             elif whole is not None:
                 kept += not interim
@@ -500,6 +505,8 @@ def _find_whole(paths: Iterable[Path]) -> Checkpoint | None:
 def _whole(path: Path) -> Checkpoint | None:
     try:
         return read_checkpoint(path)
+    except _UnreadableError:
+        raise
     except UserError:
         return None
 

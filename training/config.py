@@ -240,7 +240,8 @@ class CheckpointConfig(Section):
     """Also save after a step that ends this many seconds or more after the last checkpoint. Such a checkpoint does not count
     towards ``keep``, and the next one replaces it. The same holds for the checkpoint of a stop."""
     keep: int = Field(3, ge=2)
-    """How many of the newest checkpoints are kept. At least 2, so that one is left if the disk damages the other."""
+    """How many of the newest checkpoints are kept, besides the last of each stage. At least 2, so that one is left if the
+    disk damages the other."""
     asynchronous: bool = True
     """Continue training while the checkpoint is written from a copy in host memory, which is as large as the checkpoint."""
 

@@ -22,6 +22,8 @@ class Job:
     resume: bool = False
     rehearsal: bool = False
     """Only try every stage, and keep no checkpoint."""
+    start: Path | None = None
+    """A checkpoint of another run, whose weights, optimizer and step this run starts with."""
 
     def __init__(
         self,
@@ -31,6 +33,7 @@ class Job:
         held_out: AnyPath | None = None,
         resume: bool = False,
         rehearsal: bool = False,
+        start: AnyPath | None = None,
     ) -> None:
         vars(self).update(
             config=config,
@@ -39,4 +42,5 @@ class Job:
             held_out=None if held_out is None else find_dataset(held_out),
             resume=resume,
             rehearsal=rehearsal,
+            start=None if start is None else location(start),
         )

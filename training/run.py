@@ -27,6 +27,7 @@ from faceloom.training import _rehearsal
 from faceloom.training._left_out import LeftOut
 from faceloom.training._lora.base import base_digest, describe_mode, find_base, other_drawings_note
 from faceloom.training._lora.layers import add_adapter, check_trainable
+from faceloom.training._steering.course import set_course
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
@@ -45,7 +46,7 @@ from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.ranks.stop import Stop
 from faceloom.training.release_drawings import drawings_note
 from faceloom.training.report import Reporter
-from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, RECORD, claim, read_record
+from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, RECORD, read_record
 from faceloom.training.stage import Stage, check_patterns
 from faceloom.training.uploads import growing_files
 from faceloom.training.validation import Validation
@@ -90,7 +91,7 @@ class _Run:
         data = self._check_stages()
         self._config = job.config.model_copy(update={"data": data.recipe.data})
         self._digest, self._drawings = data.plan.digest, data.drawings
-        _on_first_rank(world, lambda: claim(job.out, self._record(), job.resume))
+        self._course = _on_first_rank(world, lambda: set_course(job, self._record(), data.plan))
         copies = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
         self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, copies)
         self._upload: Callable[[], None] = lambda: None
@@ -105,7 +106,7 @@ class _Run:
     def _train(self, folder: Path) -> bool:
         config, world, out = self._config, self._world, self._job.out
         steps = sum(stage.steps for stage in config.stages)
-        checkpoint = self._checkpoints.find_resumable()
+        checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
         metrics = Metrics(
             config.metrics,
@@ -127,7 +128,8 @@ class _Run:
                     metrics.say(note)
             if self._left_out.note is not None and position.step < steps:
                 metrics.say(self._left_out.note)
-            for note in filter(None, self._describe_drawings() if position.step == 0 else ()):
+            is_new = checkpoint is self._course.start
+            for note in filter(None, [*self._course.notes, *(self._describe_drawings() if is_new else ())]):
                 metrics.say(f"note: {note}")
             if position.step == steps:
                 metrics.say(f"nothing to do: all {steps} steps of {out} are done")
@@ -168,7 +170,7 @@ class _Run:
         at = config.stages[position.stage]
         heartbeat.begin(position.step, f"building stage {at.name}")
         data = self._stage_data(position.stage)
-        if checkpoint is not None:
+        if checkpoint is not None and position.consumed:
             resume(checkpoint.facts["data"], data.plan)
         schedule = load_schedule_config(config.model)
         stage = self._build_stage(position, data, schedule, metrics)

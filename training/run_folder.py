@@ -11,6 +11,7 @@
 
 import json
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import faceloom
@@ -19,6 +20,8 @@ from faceloom.errors import UserError
 from faceloom.shards._format.receipts import told_of
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
 from faceloom.storage.location import AnyPath, location
+from faceloom.training._steering.changes import find_conflicts
+from faceloom.training.position import Position
 
 RECORD = "run.json"
 CHECKPOINTS = "checkpoints"
@@ -40,13 +43,14 @@ def refuse_second_start(out: AnyPath) -> None:
         raise UserError(f"{out} already holds a run; continue it with --resume, or choose another --out")
 
 
-def claim(out: AnyPath, record: Mapping[str, Any], resume: bool) -> None:
+def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Position | None = None) -> None:
     """Make ``out`` the folder of the run that ``record`` describes, or check that it already is.
 
     ``record`` has the keys ``deciding`` (everything that decides the trained weights, which must be equal on resume),
     ``config`` (the whole configuration, whose other settings may change) and ``drawings`` (see
     :mod:`faceloom.training.export`). Raises :class:`UserError` if the folder belongs to another run, if it belongs to this
-    run and ``resume`` is false, or if it cannot be written.
+    run and ``resume`` is false, or if it cannot be written. With the ``position`` of its newest checkpoint, the stages may
+    differ in what comes after it.
     """
     out = location(out)
     path, there = out / RECORD, file_names(out)
@@ -60,14 +64,15 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool) -> None:
         if not resume:
             refuse_second_start(out)
         before = read_record(out)
-        changed = differences(before["deciding"], record["deciding"])
+        compare = differences if position is None else partial(find_conflicts, position=position)
+        changed = compare(before["deciding"], record["deciding"])
         if before["deciding"].get("samples") != record["deciding"].get("samples"):
             changed += told_of(map(location, record["data"])) if "data" in record else []
         if changed:
             raise UserError(
                 f"{out} holds another run; the differences are:\n"
                 + "\n".join(f"  {line}" for line in changed)
-                + "\nresume with the original settings, or choose another --out (model.init accepts an export of this run)"
+                + "\nresume with the original settings, or choose another --out (--from takes a checkpoint of this run)"
             )
     try:
         make_folder(out.absolute())

@@ -70,6 +70,15 @@ def train(
         float | None,
         typer.Option(help="With --plan: the speed/mfu that a run reported, such as 0.35. Default: a guess."),
     ] = None,
+    start: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            metavar="CKPT",
+            parser=location,
+            help="Start a new run with the weights, optimizer and step of another run's checkpoint.",
+        ),
+    ] = None,
 ) -> None:
     """Train the portrait model on datasets with latents, stage by stage, in one process or in several.
 
@@ -106,7 +115,7 @@ def train(
     from faceloom.training._rehearsal import PASSED, rehearsal_of
     from faceloom.training.job import Job
 
-    job = Job(settings, tuple(data), out, held_out, resume)
+    job = Job(settings, tuple(data), out, held_out, resume, start=start)
     if rehearse:
         job = rehearsal_of(job)
     if on_ray:

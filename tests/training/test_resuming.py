@@ -1,6 +1,7 @@
-"""What ``--resume`` does with damaged checkpoints."""
+"""Going on from a checkpoint: past damaged ones, with other stages, or in a new run."""
 
 import errno
+import json
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +14,8 @@ from faceloom.errors import UserError
 from faceloom.training import checkpoint
 from faceloom.training.job import Job
 from faceloom.training.run import train
-from tests.training.test_run import MOTION, dataset, job, metrics, tensors
+from tests.training.datasets import add_latents, write_base
+from tests.training.test_run import CONFIG, MOTION, dataset, job, metrics, tensors
 
 __all__ = ["dataset"]  # a fixture
 
@@ -71,3 +73,71 @@ def test_a_disk_that_fails_is_not_taken_for_damage(dataset, run, monkeypatch, re
     monkeypatch.setattr(checkpoint, reader, fail)
     with pytest.raises(UserError, match="Stale file handle"):
         train(short(dataset, run))
+
+
+def test_a_restart_keeps_the_last_checkpoint_of_each_stage(dataset, run) -> None:
+    shutil.rmtree(run / "checkpoints" / "step-00000004")
+    assert train(short(dataset, run, checkpoint={"every": 1, "keep": 2}))
+    assert sorted(int(path.name[5:]) for path in run.glob("checkpoints/*")) == [2, 3, 4]
+
+
+def test_an_extended_run_ends_like_one_that_was_long_from_the_start(dataset, whole, tmp_path, capfd) -> None:
+    assert train(short(dataset, tmp_path, FIRST | {"steps": 1}))
+    for _ in range(2):
+        assert train(short(dataset, tmp_path))
+    assert_same_end(tmp_path, whole)
+    changed = ["stages: motion → motion, second", "stages.motion.steps: 1 → 2"]
+    assert json.loads((tmp_path / "run.json").read_text())["changes"] == [{"step": 1, "changed": changed}]
+    assert capfd.readouterr().out.count("changed for the steps to come") == 1
+
+
+@pytest.mark.parametrize(
+    ("stages", "line"),
+    [
+        ([FIRST | {"steps": 3}, SECOND], "stages.motion.steps: 2 → 3, but this stage is over"),
+        ([FIRST, SECOND | {"lr": 0.5}], "stages.second.lr: 0.001 → 0.5, but this stage is over"),
+        ([FIRST, SECOND | {"steps": 1}], "stages.second.steps: 2 → 1, but 2 are done"),
+        ([FIRST, SECOND | {"steps": 3, "trainable": ["face"]}], "stages.second.trainable: .*has begun"),
+        ([FIRST], "stages: motion, second → motion, but the run began with motion, second"),
+    ],
+)
+def test_what_is_done_cannot_change_and_its_key_is_named(dataset, run, whole, stages, line) -> None:
+    with pytest.raises(UserError, match=f":\n  {line}\nresume"):
+        train(short(dataset, run, *stages))
+    assert (run / "run.json").read_bytes() == (whole / "run.json").read_bytes()
+
+
+@pytest.mark.parametrize("step", [2, 3])
+def test_a_new_run_takes_over_optimizer_and_samples_from_a_checkpoint(dataset, run, whole, tmp_path, step) -> None:
+    branch = replace(short(dataset, tmp_path / "branch"), start=run / "checkpoints" / f"step-{step:08d}")
+    assert train(branch)
+    assert_same_end(branch.out, whole)
+    assert metrics(branch.out) == metrics(whole)[step:]
+    shutil.rmtree(run)
+    assert train(branch)
+
+
+@pytest.mark.parametrize(("is_other", "consumed"), [(False, 5), (True, 2)])
+def test_a_new_run_may_have_other_data_batches_and_rates(dataset, whole, tmp_path, is_other, consumed) -> None:
+    if is_other:
+        write_base(tmp_path / "other", [(True,)])
+        dataset = add_latents(tmp_path / "other")
+    branch = short(dataset, tmp_path / "branch", FIRST, SECOND | {"lr": 0.25}, batch={"size": 2, "micro": 2})
+    assert train(replace(branch, start=whole / "checkpoints" / "step-00000003"))
+    shutil.rmtree(branch.out / "checkpoints")  # as if killed before it saved
+    assert train(branch)
+    assert [(line["step"], line["lr"]) for line in metrics(branch.out)] == [(4, 0.25)]
+    assert checkpoint.latest_checkpoint(branch.out / "checkpoints").facts["consumed"] == consumed
+
+
+def test_a_start_that_does_not_fit_is_refused(dataset, run, tmp_path) -> None:
+    out, last = tmp_path / "branch", run / "checkpoints" / "step-00000004"
+    for refused, start, message in [
+        (short(dataset, out, model=CONFIG["model"] | {"seed": 1}), last, "model.seed: 0 → 1"),
+        (short(dataset, out), last, "raise stages.second.steps"),
+        (short(dataset, out), run, "is not a checkpoint"),
+        (short(dataset, run), last, "did not start from"),
+    ]:
+        with pytest.raises(UserError, match=message):
+            train(replace(refused, start=start))
+    assert not out.exists()

@@ -1,0 +1,99 @@
+"""Where a run started, and how its stages were changed on the way. ``run.json`` keeps both."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from faceloom.config import leaves
+from faceloom.errors import UserError
+from faceloom.shards._format.storage import file_names
+from faceloom.shards.loader import resume
+from faceloom.shards.plan import Plan
+from faceloom.storage.location import is_remote, location
+from faceloom.training._steering.changes import Tree, find_conflicts, list_stage_changes
+from faceloom.training.checkpoint import Checkpoint, _steps, _whole, read_checkpoint
+from faceloom.training.job import Job
+from faceloom.training.position import Position
+from faceloom.training.run_folder import BASE, CHECKPOINTS, RECORD, claim, read_record, refuse_second_start
+
+STARTED_FROM = "started_from"
+_CHANGES = "changes"
+_OF_THE_MODEL = ("model.", "lora.", "codec.", "data.shrink", "data.face_tokens", BASE)
+"""A checkpoint's tensors mean something else if a key changes that begins like one of these."""
+
+
+@dataclass(frozen=True)
+class Course:
+    """``start`` is a checkpoint of another run, as long as this one has saved none. ``notes`` are for the user."""
+
+    start: Checkpoint | None
+    notes: tuple[str, ...]
+
+
+def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
+    """Claim ``job.out`` for the run of ``record``, which reads in the order of ``plan``. For one rank only.
+
+    Raises :class:`UserError` as :func:`claim` does, and if the run does not fit the checkpoint that it starts from.
+    """
+    if not job.resume:
+        refuse_second_start(job.out)
+    before = read_record(job.out) if RECORD in file_names(job.out) else {}
+    origin = _find_origin(job, before)
+    # Not latest_checkpoint, because its warnings follow when the run resumes.
+    newest = next(filter(None, map(_whole, _steps(job.out / CHECKPOINTS))), None) if before else None
+    start, notes = None, []
+    if newest is None and origin is not None:
+        newest = start = _place_in(plan, _read_start(location(origin), record["deciding"]))
+        order = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
+        notes.append(f"the run starts from {origin}, {order}")
+    position = Position() if newest is None else Position.of(newest.facts)
+    changes = list(before.get(_CHANGES, []))
+    if before and (lines := list_stage_changes(before["deciding"]["stages"], record["deciding"]["stages"])):
+        changes.append({"step": position.step, "changed": lines})
+        notes.append(f"changed for the steps to come: {'; '.join(lines)}")
+    history = {key: value for key, value in {STARTED_FROM: origin, _CHANGES: changes}.items() if value}
+    claim(job.out, {**record, **history}, job.resume, position)
+    return Course(start, tuple(notes))
+
+
+def _find_origin(job: Job, before: Tree) -> str | None:
+    """The checkpoint that the run starts or once started from. A run that has begun needs no ``--from``."""
+    given = None if job.start is None else str(job.start if is_remote(job.start) else job.start.resolve())
+    if not before:
+        return given
+    if given not in (None, before.get(STARTED_FROM)):
+        raise UserError(
+            f"{job.out} holds a run that did not start from {job.start}; leave out --from, or choose another --out"
+        )
+    return before.get(STARTED_FROM)
+
+
+def _read_start(path: Path, deciding: Tree) -> Checkpoint:
+    if path.parent.name != CHECKPOINTS:
+        raise UserError(f"--from: {path} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
+    start, theirs = read_checkpoint(path), read_record(path.parent.parent)["deciding"]
+    conflicts = find_conflicts(_select_model(theirs), _select_model(deciding), Position.of(start.facts))
+    if deciding["ema"]["decay"] and not theirs["ema"]["decay"]:
+        conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint holds no average")
+    if conflicts:
+        listed = "".join(f"  {line}\n" for line in conflicts)
+        raise UserError(f"--from: {path} does not fit these settings:\n{listed}use the values of its run")
+    if start.step == sum(stage["steps"] for stage in deciding["stages"]):
+        last = deciding["stages"][-1]["name"]
+        raise UserError(f"--from: no step is left after {path}; raise stages.{last}.steps, or add a stage")
+    return start
+
+
+def _select_model(deciding: Tree) -> Tree:
+    fixed = {key: value for key, value in leaves(deciding).items() if key.startswith(_OF_THE_MODEL)}
+    return fixed | {"stages": deciding["stages"]}
+
+
+def _place_in(plan: Plan, start: Checkpoint) -> Checkpoint:
+    """``start`` as it is if its run followed ``plan``, and otherwise at the beginning of ``plan``."""
+    with suppress(UserError):
+        resume(start.facts["data"], plan)
+        return start
+    return replace(start, facts=start.facts | {"consumed": 0})
