@@ -1,7 +1,6 @@
 """The step of a build that decides the clips and writes their samples."""
 
 import shutil
-from dataclasses import dataclass
 from pathlib import Path
 
 import pyarrow as pa
@@ -23,16 +22,11 @@ from faceloom.shards._format.storage import write_atomic
 from faceloom.shards.dataset import RECORD_NAME
 
 
-@dataclass(frozen=True)
-class Curated:
-    """What curation has left to do. The dataset has the rest of its result."""
+def curate(setup: Setup, manifest: Path) -> int:
+    """Decide the clips of ``manifest`` that are left. Starts no cluster if there are none.
 
-    beyond_limit: int
-    """The number of listed clips that ``--limit`` leaves out."""
-
-
-def curate(setup: Setup, manifest: Path) -> Curated:
-    """Decide the clips of ``manifest`` that are left. Starts no cluster if there are none."""
+    Returns the number of listed clips that ``--limit`` leaves out.
+    """
     request = setup.request
     if setup.earlier is not None:
         setup.earlier.pass_on_takedowns()
@@ -49,7 +43,7 @@ def curate(setup: Setup, manifest: Path) -> Curated:
         work = "do" if request.target is None else "curate"
         which = f"of {request.footage}" + (" within --limit" if beyond_limit else "")
         setup.say([f"nothing to {work}: all clips {which} are decided in {request.dataset}"])
-        return Curated(beyond_limit)
+        return beyond_limit
     setup.wanted.refuse_without_photos(setup.config)
     setup.prompts.check()
     plan, sizes = setup.join_cluster(manifest, plan)
@@ -67,7 +61,7 @@ def curate(setup: Setup, manifest: Path) -> Curated:
     relisting.apply()
     if request.reuse is not None:
         setup.say(runner._reused.lines(request.reuse))
-    return Curated(beyond_limit)
+    return beyond_limit
 
 
 def _keep_listing(setup: Setup, plan: CurationPlan, seen: pa.Table) -> None:

@@ -1,27 +1,43 @@
 """The step of a build that exports clips for ``--for``, or updates the export of an earlier run."""
 
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
+
+from rich.console import Console
 
 from faceloom.building._request import Request
 from faceloom.building._setup import Setup
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.exports import plan as exports
 from faceloom.curation.exports._checksums import Checksums
+from faceloom.curation.exports._clip_ids import ClipIds
+from faceloom.curation.exports._frames import as_option
 from faceloom.curation.exports._precuts import can_precut
 from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of
-from faceloom.curation.exports.display import outcome_lines
-from faceloom.curation.exports.outcomes import read_outcomes
+from faceloom.curation.exports._stills import list_stills
+from faceloom.curation.exports.display import empty_note, outcome_lines
+from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
+from faceloom.curation.exports.plan import ExportPlan, _follow, _resumed, prepare, read_record
 from faceloom.curation.exports.run import ExportRunner, _finish_without_cutting
 from faceloom.curation.exports.targets import CAPTION, target_of
+from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.failures import failure_lines
+from faceloom.runtime.lease import Lease
+from faceloom.runtime.lease_file import lease_path
 from faceloom.runtime.progress import progress_display
+from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.analysis import analysed_parts
+from faceloom.shards._format.decisions import DECISIONS_NAME
+from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.storage import remove_folder
 from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
+from faceloom.storage.location import is_remote
 
 
 @dataclass(frozen=True)
@@ -51,25 +67,30 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     request, options = setup.request, setup.options
     if request.target is None:
         remove_folder(request.dataset / _PRECUT_FOLDER)
-        return Exported(None, _update_earlier_export(request))
+        return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
-    plan = exports.prepare(
+    plan = prepare(
         request.dataset, request.export, request.target, caption=CAPTION, pairs=request.pairs, **vars(options)
     )
     if not _finish_without_cutting(plan):
-        resources = connect(request.address)
-        log = logs.default_file(plan.out, "export")
-        with logs.log_file(log, command="export"), progress_display(setup.console, "exporting") as report:
-            runner = ExportRunner(plan, report, _load_checksums(setup))
-            runner.run(resources)
-        if runner._copied:
-            setup.say([f"took over {counted(runner._copied, 'exported clip')} from {request.reuse}"])
+        checksums = _load_checksums(setup)
+        if copied := _cut(plan, request.address, setup.console, checksums):
+            setup.say([f"took over {counted(copied, 'exported clip')} from {request.reuse}"])
     remove_folder(request.dataset / _PRECUT_FOLDER)  # the clips that were left out
     exported = 0
     for done, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
         exported += table["outcome"].to_pylist().count("exported")
         count(done, plan.parts)
     return Exported(exported, list(outcome_lines(plan, read_outcomes(plan.out, plan.parts))))
+
+
+def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Checksums | None) -> int:
+    """Returns how many clips were copied from an earlier build."""
+    resources, log = connect(address), logs.default_file(plan.out, "export")
+    with logs.log_file(log, command="export"), progress_display(console, "exporting") as report:
+        runner = ExportRunner(plan, report, checksums)
+        runner.run(resources)
+    return runner._copied
 
 
 def _load_checksums(setup: Setup) -> Checksums | None:
@@ -81,11 +102,71 @@ def _load_checksums(setup: Setup) -> Checksums | None:
     return Checksums.of(setup.request.dataset, setup.earlier.dataset, Beside.of(setup.earlier.dataset).export)
 
 
-def _update_earlier_export(request: Request) -> list[str]:
-    """Let the export of an earlier run follow decisions and captions."""
-    from faceloom.building._update import follow_beside
+def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
+    """Whether cuts were made since the dataset had this ``checksum``. The export would lose their neighbours."""
+    later = range(base.grown_from.get(checksum, base.manifest.blocks), base.manifest.blocks)
+    return bool(Replaced(dataset, base).recut_parts) and any(
+        base.revisions[number - 1].recut
+        for _, rows in ClipTable(dataset, later).blocks(["revision"])
+        if "revision" in rows.column_names
+        for number in rows["revision"].drop_null().unique().to_pylist()
+    )
 
-    return [*follow_beside(request.dataset, request.address), *_describe_lag(request)]
+
+def follow_beside(dataset: Path, address: str | None) -> list[str]:
+    """What a build without ``--for`` does to the export of an earlier one. It cuts nothing for footage that was added."""
+    from faceloom.building._takedown import Beside
+
+    if (export := Beside.of(dataset).export) is None:
+        return []
+    record, base = read_record(export), DatasetRecord.load(dataset)
+    is_whole = (
+        record.dataset == base.checksum and len(committed_parts(export, base.manifest.blocks)) == base.manifest.blocks
+    )
+    may_cut = is_whole or _was_recut(dataset, base, record.dataset)
+    if may_cut and (dataset / DECISIONS_NAME).exists() and not record.target.paired:
+        summary, *notes = finish_export(_resumed(dataset, export), address, unchanged="")
+    else:
+        with Lease(lease_path(export), "export"):
+            followed = _follow(dataset, export, "review")
+        summary, notes = followed.summary(), list(followed.notes(record.target))
+    return [f"{export}: {summary}"] * bool(summary) + notes
+
+
+def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
+    """Carry out ``plan``. Returns lines; the first says what has changed, or is ``unchanged``."""
+    before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
+    cut = not _finish_without_cutting(plan)
+    if cut:
+        _cut_as_recorded(plan, address)
+    after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
+    tables = read_outcomes(plan.out, plan.parts) if cut else ()
+    failed = [row for table in tables for row in table.to_pylist() if row["outcome"] == "failed"]
+    return [
+        plan._followed.summary(after.count_outside(before), before.count_outside(after)) or unchanged,
+        *plan._followed.notes(plan.target),
+        *failure_lines(failed, "source_key"),
+        *([] if after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
+    ]
+
+
+def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
+    from faceloom.building._takedown import Beside
+
+    if plan.target.paired:
+        record, dataset, out = plan.record, shlex.quote(str(plan.dataset)), shlex.quote(str(plan.out))
+        raise UserError(
+            f"{plan.out} has followed all else, but a clip must be cut, and it does not say where its pairs are; run the "
+            f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "
+            f"{as_option(record.lengths)} --pairs PAIRS --out {out}"
+        )
+    own = Beside.of(plan.dataset).export
+    stores = (
+        own is not None
+        and (own == plan.out or (not is_remote(own) and own.samefile(plan.out)))
+        and bool(analysed_parts(plan.dataset))
+    )
+    _cut(plan, address, Console(quiet=True, force_terminal=False), Checksums.of(plan.dataset) if stores else None)
 
 
 def _describe_lag(request: Request) -> list[str]:
@@ -95,7 +176,7 @@ def _describe_lag(request: Request) -> list[str]:
     dataset = request.dataset
     if (folder := Beside.of(dataset).export) is None:
         return []
-    record = exports.read_record(folder)
+    record = read_record(folder)
     if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
         if request.person:
             return [f"note: {folder} does not follow this choice yet; run the command that made it again"]

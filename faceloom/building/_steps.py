@@ -19,7 +19,7 @@ _Result = TypeVar("_Result")
 
 
 class Step(Enum):
-    """The steps in the order of ``Build.run``."""
+    """The steps in the order in which a build takes them."""
 
     LIST = "listing the footage"
     CURATE = "curating"

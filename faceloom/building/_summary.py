@@ -6,22 +6,19 @@ from pathlib import Path
 
 from faceloom.building._audio_notes import audio_lines, describe_music
 from faceloom.building._contents import record_contents
-from faceloom.building._copies import Copies
-from faceloom.building._curating import Curated
 from faceloom.building._decisions.steps import count_drops
 from faceloom.building._display import next_command, review_lines, yield_lines
 from faceloom.building._exporting import Exported
 from faceloom.building._looks import squeezed_lines, uneven_lines, ungraded_lines
-from faceloom.building._people import People
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
 from faceloom.building._setup import Setup
+from faceloom.building._update import Updated
 from faceloom.building._variety import describe_variety
 from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation._audio.said import TRANSCRIPT
 from faceloom.curation._other_voices import samples_with_other_voice
-from faceloom.curation.config import CurationConfig
 from faceloom.host._plural import counted
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.left_out import describe_barred
@@ -83,32 +80,18 @@ def _count_other_voices(dataset: Path) -> str | None:
     return remember(dataset, "voices", lambda: samples_with_other_voice(dataset), later and later.checksum)
 
 
-@dataclass(frozen=True)
-class Results:
-    """What the steps have returned, in their order."""
-
-    curated: Curated
-    file_notes: Sequence[str]
-    people: People
-    chosen: Sequence[str]
-    copies: Copies
-    exported: Exported
-    totals: Totals
-    advice: Sequence[str]
-    notes: SampleNotes
-    stills: Sequence[str] = ()
-
-
-def summarise(results: Results, target: str | None, config: CurationConfig) -> list[str]:
+def summarise(
+    setup: Setup, beyond_limit: int, updated: Updated, totals: Totals, advice: Sequence[str], notes: SampleNotes
+) -> list[str]:
     """Return the summary's lines. What the user acts on comes last, where it stays on the screen."""
-    result, notes = results.totals.result, results.notes
-    following = next_command(result, target, config)
-    if clips := results.curated.beyond_limit:
-        following = f"the same command without --limit, which goes on with {counted(clips, 'more clip')}"
+    result, config = totals.result, setup.config
+    following = next_command(result, setup.request.target, config)
+    if beyond_limit:
+        following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
     footage = [*yield_lines(result, config), *review_lines(result)]
-    people = [*results.people.lines(result.dataset), *results.chosen]
-    left_out = [*results.copies.lines(), *results.totals.drops, *notes.other_voices]
+    left_out = [*updated.copies, *totals.drops, *notes.other_voices]
     quality = [*notes.picture, *notes.audio]
-    captions = [*results.file_notes, *notes.prompts, *notes.not_reused]
-    actions = [*results.totals.variety, *results.advice, f"next: {following}"]
-    return [*footage, *people, *left_out, *quality, *captions, *results.stills, *results.exported.report, *actions]
+    captions = [*updated.file_notes, *notes.prompts, *notes.not_reused]
+    export = [*updated.stills.lines, *updated.exported.report]
+    actions = [*totals.variety, *advice, f"next: {following}"]
+    return [*footage, *updated.people, *left_out, *quality, *captions, *export, *actions]

@@ -1,6 +1,9 @@
-"""Brings an export up to date with its dataset, with the settings in its own record."""
+"""The steps that follow curation, in order. A build and the review's update both take them."""
 
 import shlex
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 
 from rich.console import Console
@@ -8,35 +11,73 @@ from rich.console import Console
 from faceloom.building._copies import find_copies
 from faceloom.building._decisions.cutting import make_cuts, resume_cuts
 from faceloom.building._decisions.steps import bring_decisions
+from faceloom.building._exporting import Exported, finish_export
 from faceloom.building._neighbours.run import Neighbours
+from faceloom.building._people import sort_people
+from faceloom.building._person.choosing import choose_people
+from faceloom.building._prompts.inheriting import inherit_captions
+from faceloom.building._prompts.view import View
 from faceloom.building._request import Request, read_settings
-from faceloom.building._stills.run import Wishes, update_stills
-from faceloom.building._takedown import Beside
+from faceloom.building._setup import Setup
+from faceloom.building._steps import Step, StepDisplay
+from faceloom.building._stills.run import Stills, Wishes, update_stills
 from faceloom.building._transcripts import LateTranscripts
-from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._clip_ids import ClipIds
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._edits import is_moved
-from faceloom.curation.exports._frames import as_option
-from faceloom.curation.exports._stills import list_stills
-from faceloom.curation.exports.display import empty_note
-from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
-from faceloom.curation.exports.plan import RECORD, ExportPlan, _follow, _resumed, read_record
-from faceloom.curation.exports.run import ExportRunner, _finish_without_cutting
+from faceloom.curation.exports.plan import RECORD, _resumed
 from faceloom.errors import UserError
-from faceloom.runtime import logs
-from faceloom.runtime.cluster import connect
-from faceloom.runtime.failures import failure_lines
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.analysis import analysed_parts
-from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.prompts import read_prompts
-from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._people.run import find_people
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+
+
+@dataclass(frozen=True)
+class Updated:
+    """What the steps have returned, in their order. The first three are lines for the summary."""
+
+    file_notes: list[str]
+    people: list[str]
+    copies: list[str]
+    stills: Stills
+    exported: Exported
+
+
+def take_steps(
+    dataset: Path,
+    request: Request,
+    setup: Setup | None,
+    steps: StepDisplay,
+    say: Callable[[list[str]], None],
+    export: Callable[[], Exported],
+) -> Updated:
+    """Bring all that depends on the samples of ``dataset`` up to date, and ``export``. Raises :class:`UserError`.
+
+    The review has no ``setup``: it leaves the choice of people, the prompts and the audit page as they are.
+    """
+    reused, console = (setup.reused_dataset, setup.console) if setup else (None, None)
+    say(steps.run(Step.DECISIONS, _inherit, dataset, reused))  # now, because a run that resumes takes nothing over
+    say(steps.run(Step.CUTS, make_cuts, dataset, request))
+    # In a review, only cuts give new samples. An earlier run may have been killed after it made them.
+    may_have_grown = setup is not None or any(last.recut for last in DatasetRecord.load(dataset).revisions[-1:])
+    file_notes, choice, wishes = [], None, Wishes()
+    if may_have_grown:
+        config = setup.config if setup else request.recipe.settings(begun=read_settings(dataset))
+        if transcripts := setup.transcripts if setup else LateTranscripts.split_off(request)[1]:
+            steps.run(Step.TRANSCRIPTS, transcripts.add, config, console or Console(quiet=True), request.address)
+        file_notes = steps.run(Step.NEIGHBOURS, _read_neighbours, dataset, config, setup)
+    # Also without new samples: a review may have ended between a merge and its effect.
+    people = steps.run(Step.PEOPLE, sort_people, dataset, "build" if setup else "export", reused)
+    if setup is not None:
+        choice = steps.run(Step.CHOICE, choose_people, request, setup.wanted, setup.config)
+        steps.run(Step.PROMPTS, setup.prompts.apply, View.of(request, setup.options, setup.config), setup.console)
+        ask_again = request.captioner is not None
+        wishes = Wishes(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+    with _auditing_afterwards(setup, steps) if setup else nullcontext():
+        if choice is not None:
+            people += choice.lines()  # raises a refusal, which the page helps to understand
+        copies = steps.run(Step.COPIES, find_copies, dataset) if may_have_grown else []
+        stills = steps.run(Step.STILLS, update_stills, dataset, wishes, request.address, console)
+        return Updated(file_notes, people, copies, stills, steps.run(Step.EXPORT, export))
 
 
 def update_export(dataset: Path, export: Path, address: str | None = None) -> list[str]:
@@ -51,96 +92,45 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
     if not (export / RECORD).is_file():
         command = f"faceloom export-clips {shlex.quote(str(dataset))} --for TRAINER --out {shlex.quote(str(export))}"
         raise UserError(f"{export} is not an export; make one with: {command}")
-    of_cuts = _follow_cuts(dataset, address)
-    find_people(dataset, "export")  # a review may have ended between a merge and its effect
-    update_stills(dataset, Wishes(), address)
-    unchanged = (
-        "the export's lists now have the paths of this folder" if is_moved(export) else "the export was up to date"
-    )
-    return [*_updated(_resumed(dataset, export), address, unchanged), *of_cuts]
-
-
-def _follow_cuts(dataset: Path, address: str | None) -> list[str]:
-    """Make the reviewers' cuts, and give their samples what a build would."""
     request, before = Request(dataset, dataset.parent, address=address), DatasetRecord.load(dataset).revisions
-    lines = [*resume_cuts(dataset, request), *bring_decisions(dataset, None), *make_cuts(dataset, request)]
-    record = DatasetRecord.load(dataset)
-    if record.revisions and record.revisions[-1].recut:  # also if an earlier run was killed here
-        config = request.recipe.settings(begun=read_settings(dataset))
-        if (transcripts := LateTranscripts.split_off(request)[1]) is not None:
-            transcripts.add(config, Console(quiet=True), address)
-        if config.beside.captions and (listed := Beside.of(dataset).manifest):
-            beside = Neighbours(
-                listed, listed, config.beside, is_manifest=True, dataset=dataset, listing=config.listing
-            )
-            beside.add_captions(dataset)
-        find_copies(dataset)
-    if record.revisions != before and (prompts := read_prompts(dataset)) and prompts.captioner:
+    lines = resume_cuts(dataset, request)
+
+    def follow() -> Exported:
+        moved = "the export's lists now have the paths of this folder"
+        unchanged = moved if is_moved(export) else "the export was up to date"
+        return Exported(None, finish_export(_resumed(dataset, export), address, unchanged))
+
+    unseen = StepDisplay(Console(quiet=True), hidden=set(Step))
+    updated = take_steps(dataset, request, None, unseen, lines.extend, follow)
+    if DatasetRecord.load(dataset).revisions != before and (prompts := read_prompts(dataset)) and prompts.captioner:
         lines.append(
             "note: the captioner was not asked about the clips that you have cut; to ask it, run `build` again"
         )
-    return lines
+    return [*updated.exported.report, *lines]
 
 
-def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:
-    """Whether cuts were made since the dataset had this ``checksum``. The export would lose their neighbours."""
-    later = range(base.grown_from.get(checksum, base.manifest.blocks), base.manifest.blocks)
-    return bool(Replaced(dataset, base).recut_parts) and any(
-        base.revisions[number - 1].recut
-        for _, rows in ClipTable(dataset, later).blocks(["revision"])
-        if "revision" in rows.column_names
-        for number in rows["revision"].drop_null().unique().to_pylist()
-    )
+def _inherit(dataset: Path, reused: Path | None) -> list[str]:
+    lines = bring_decisions(dataset, reused)
+    return [*lines, *inherit_captions(dataset, reused)] if reused else lines
 
 
-def follow_beside(dataset: Path, address: str | None) -> list[str]:
-    """What a build without ``--for`` does to the export of an earlier one. It cuts nothing for footage that was added."""
-    if (export := Beside.of(dataset).export) is None:
-        return []
-    record, base = read_record(export), DatasetRecord.load(dataset)
-    is_whole = (
-        record.dataset == base.checksum and len(committed_parts(export, base.manifest.blocks)) == base.manifest.blocks
-    )
-    may_cut = is_whole or _was_recut(dataset, base, record.dataset)
-    if may_cut and (dataset / DECISIONS_NAME).exists() and not record.target.paired:
-        summary, *notes = _updated(_resumed(dataset, export), address, unchanged="")
-    else:
-        with Lease(lease_path(export), "export"):
-            followed = _follow(dataset, export, "review")
-        summary, notes = followed.summary(), list(followed.notes(record.target))
-    return [f"{export}: {summary}"] * bool(summary) + notes
+def _read_neighbours(dataset: Path, config: CurationConfig, setup: Setup | None) -> list[str]:
+    if setup is not None:
+        setup.neighbours.apply(dataset)
+        return list(setup.neighbours.lines())
+    from faceloom.building._takedown import Beside
+
+    if config.beside.captions and (listed := Beside.of(dataset).manifest):
+        beside = Neighbours(listed, listed, config.beside, is_manifest=True, dataset=dataset, listing=config.listing)
+        beside.add_captions(dataset)
+    return []
 
 
-def _updated(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
-    before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
-    cut = not _finish_without_cutting(plan)
-    if cut:
-        _cut(plan, address)
-    after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
-    tables = read_outcomes(plan.out, plan.parts) if cut else ()
-    failed = [row for table in tables for row in table.to_pylist() if row["outcome"] == "failed"]
-    return [
-        plan._followed.summary(after.count_outside(before), before.count_outside(after)) or unchanged,
-        *plan._followed.notes(plan.target),
-        *failure_lines(failed, "source_key"),
-        *([] if after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
-    ]
+@contextmanager
+def _auditing_afterwards(setup: Setup, steps: StepDisplay) -> Iterator[None]:
+    """Write the audit page after the block. After a refusal it is written unannounced, so as not to seem the cause."""
+    from faceloom.building._audit_page import page_afterwards
 
-
-def _cut(plan: ExportPlan, address: str | None) -> None:
-    if plan.target.paired:
-        record, dataset, out = plan.record, shlex.quote(str(plan.dataset)), shlex.quote(str(plan.out))
-        raise UserError(
-            f"{plan.out} has followed all else, but a clip must be cut, and it does not say where its pairs are; run the "
-            f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "
-            f"{as_option(record.lengths)} --pairs PAIRS --out {out}"
-        )
-    own = Beside.of(plan.dataset).export
-    stores = (
-        own is not None
-        and (own == plan.out or (not is_remote(own) and own.samefile(plan.out)))
-        and bool(analysed_parts(plan.dataset))
-    )
-    resources = connect(address)
-    with logs.log_file(logs.default_file(plan.out, "export"), command="export"):
-        ExportRunner(plan, lambda _: None, Checksums.of(plan.dataset) if stores else None).run(resources)
+    with page_afterwards(setup.request, setup.console):
+        yield
+        steps.announce(Step.AUDIT)

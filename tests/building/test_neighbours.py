@@ -14,12 +14,12 @@ import pyarrow.parquet as pq
 import pytest
 from markdown_it import MarkdownIt
 
+from faceloom.building._exporting import follow_beside
 from faceloom.building._footage import is_given_manifest, list_footage
 from faceloom.building._neighbours.folders import read_small
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._neighbours.wording import no_caption
 from faceloom.building._recipe import Recipe
-from faceloom.building._update import follow_beside
 from faceloom.curation.audit.page.page import write_page
 from faceloom.curation.captions.store import read_captions
 from faceloom.curation.exports.plan import RECORD, read_record

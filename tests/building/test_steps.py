@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from faceloom.building import _run
-from faceloom.building._copies import Copies
+from faceloom.building._copies import describe_copies
 from faceloom.building._steps import Step, StepDisplay
 from faceloom.errors import UserError
 from tests import fetched
@@ -97,7 +97,7 @@ def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
 
 
 def test_the_largest_copies_are_named_and_the_others_counted():
-    lines = Copies(Counter({(f"{samples}.mp4", "best.mp4"): samples for samples in range(1, 8)})).lines()
+    lines = describe_copies(Counter({(f"{samples}.mp4", "best.mp4"): samples for samples in range(1, 8)}))
     assert "leave out 28 samples" in lines[0]
     assert "7.mp4 is a copy of best.mp4 (7 samples)" in lines[1]
     assert "and 3 more" in lines[-2]

@@ -49,7 +49,7 @@ SETTINGS = {
     "character.min_face_px": 40,
     "motion.max_roll_deg": 40,
 }
-_CONNECTING = "building._setup building._exporting building._update building._decisions.cutting curation._repair.run"
+_CONNECTING = "building._setup building._exporting building._decisions.cutting curation._repair.run"
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 
 

@@ -12,8 +12,9 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building import _update
-from faceloom.building._update import follow_beside, update_export
+from faceloom.building import _exporting
+from faceloom.building._exporting import follow_beside
+from faceloom.building._update import update_export
 from faceloom.curation.captions.store import Caption, caption_texts, write_captions
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._files import audio_of, video_of
@@ -58,8 +59,8 @@ def cut(monkeypatch):
                 super()._cut_all()
 
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(_update, "connect", lambda _: done.append("Ray") or {})
-    monkeypatch.setattr(_update, "ExportRunner", Counting)
+    monkeypatch.setattr(_exporting, "connect", lambda _: done.append("Ray") or {})
+    monkeypatch.setattr(_exporting, "ExportRunner", Counting)
     return done
 
 
