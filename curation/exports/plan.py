@@ -51,7 +51,7 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people_of_samples import has_people
-from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out, read_receipts, told_of
+from faceloom.shards._format.receipts import COLUMNS, kept_out, read_receipts, told_of
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.shards._format.storage import file_names, make_folder
 from faceloom.shards._selecting.selection import Selection
@@ -112,14 +112,7 @@ class ExportPlan:
         chooser = Chooser(dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
         dropped = frozenset(clip for clip, reason in self._left_out.items() if reason.state is State.DROPPED)
         planner = _Planner(
-            dataset,
-            self.record,
-            config,
-            kept_out(dataset),
-            SampleCaptions(dataset),
-            self.drivers,
-            dropped,
-            judged.Finder(dataset, config),
+            _ClipReader(dataset, self.record.caption, self.drivers, config), self.record, config, dropped
         )
         asked = (
             (
@@ -151,22 +144,16 @@ class ExportPlan:
 class _Planner:
     """Reads the files of a part, on any node. It holds what is the same for all parts."""
 
-    dataset: Path
+    reader: "_ClipReader"
     record: ExportRecord
     config: CurationConfig
-    taken_down: KeptOut
-    captions: SampleCaptions
-    drivers: Drivers | None
     dropped: frozenset[str]
-    finder: judged.Finder
 
     def plan(self, asked: tuple[int, Collection[str] | None, Collection[str] | None]) -> list[KeptClip]:
         """``asked`` has the part, the only clips to take, and the samples that lend no image: by default the dropped."""
-        (part, only, hidden), dataset, record = asked, self.dataset, self.record
+        (part, only, hidden), dataset, record = asked, self.reader.dataset, self.record
         hidden = self.dropped if hidden is None else hidden
-        clips = _read_clips(
-            dataset, part, record.caption, self.drivers, only, hidden, self.taken_down, self.captions, self.finder
-        )
+        clips = self.reader.read(part, only, hidden)
         if not record.target.hears:
             return clips
         alone = not record.other_voices
@@ -449,58 +436,52 @@ def kept_clips(
 
     No other clip has its ``reference.jpg`` from one that is ``hidden``.
     """
-    dataset = location(dataset)
-    return _read_clips(
-        dataset,
-        part,
-        caption,
-        drivers,
-        only,
-        hidden,
-        kept_out(dataset),
-        SampleCaptions(dataset),
-        judged.Finder(dataset),
-    )
+    return _ClipReader(location(dataset), caption, drivers).read(part, only, hidden)
 
 
-def _read_clips(
-    dataset: Path,
-    part: int,
-    caption: str,
-    drivers: Drivers | None,
-    only: Collection[str] | None,
-    hidden: Collection[str],
-    taken_down: KeptOut,
-    known: SampleCaptions,
-    finder: judged.Finder,
-) -> list[KeptClip]:
-    (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
-    # The other video of a pair may be from a corpus that has no sample here.
-    every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
-    barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())
-    rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
-    captions = captions_for(known, part, rows, caption)
-    references = _references([row for row in rows if row["clip_id"] not in hidden])
-    words = own_words(dataset, part, [row["clip_id"] for row in rows])
-    turns: Counter[tuple[str, str]] = Counter()
-    try:
-        index = read_index(index_path(dataset, part))
-        kept = []
-        for row, source in zip(rows, finder.find(rows, [part] * len(rows)), strict=True):
-            entries = {name: index.entry(row["clip_id"], name) for name in _FIELDS}
-            near = references.get(row["clip_id"], row["clip_id"])
-            entries["reference.jpg"] = index.entry(near, "reference.jpg")
-            entries[_REFERENCE_META] = index.entry(near, "meta.json")
-            clip, said = source.clip, captions[row["clip_id"]]
-            turn = turns[clip.dataset, clip.source_key]
-            turns[clip.dataset, clip.source_key] += 1
-            # The pairs may have been compared before the footage moved.
-            driver = (drivers.of(clip.path, turn, barred) or drivers.of(row["path"], turn, barred)) if drivers else None
-            own = KeptClip(part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"]), _judged=source)
-            kept.append(replace(own, _cut=row.get(CUT)))
-        return kept
-    except (DamageError, KeyError) as error:
-        raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None
+class _ClipReader:
+    """Does :func:`kept_clips` for many parts, and reads only once what they share."""
+
+    def __init__(
+        self, dataset: Path, caption: str, drivers: Drivers | None, config: CurationConfig | None = None
+    ) -> None:
+        self.dataset, self._caption, self._drivers = dataset, caption, drivers
+        self._taken_down, self._known = kept_out(dataset), SampleCaptions(dataset)
+        self._finder = judged.Finder(dataset, config)
+
+    def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
+        dataset, drivers, taken_down = self.dataset, self._drivers, self._taken_down
+        (ledger,) = ClipTable(dataset, [part]).samples(_COLUMNS, taken_down)
+        # The other video of a pair may be from a corpus that has no sample here.
+        every = SampleTable(dataset).read(["dataset"], None, [part]) if drivers and taken_down else ledger
+        barred = partial(taken_down.has_file, corpora=every["dataset"].unique().to_pylist())
+        rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
+        captions = captions_for(self._known, part, rows, self._caption)
+        references = _references([row for row in rows if row["clip_id"] not in hidden])
+        words = own_words(dataset, part, [row["clip_id"] for row in rows])
+        turns: Counter[tuple[str, str]] = Counter()
+        try:
+            index = read_index(index_path(dataset, part))
+            kept = []
+            for row, source in zip(rows, self._finder.find(rows, [part] * len(rows)), strict=True):
+                entries = {name: index.entry(row["clip_id"], name) for name in _FIELDS}
+                near = references.get(row["clip_id"], row["clip_id"])
+                entries["reference.jpg"] = index.entry(near, "reference.jpg")
+                entries[_REFERENCE_META] = index.entry(near, "meta.json")
+                clip, said = source.clip, captions[row["clip_id"]]
+                turn = turns[clip.dataset, clip.source_key]
+                turns[clip.dataset, clip.source_key] += 1
+                # The pairs may have been compared before the footage moved.
+                driver = (
+                    (drivers.of(clip.path, turn, barred) or drivers.of(row["path"], turn, barred)) if drivers else None
+                )
+                own = KeptClip(
+                    part, clip, row["clip_id"], entries, said, driver, words.get(row["clip_id"]), _judged=source
+                )
+                kept.append(replace(own, _cut=row.get(CUT)))
+            return kept
+        except (DamageError, KeyError) as error:
+            raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None
 
 
 def _references(rows: list[dict[str, Any]]) -> dict[str, str]:
