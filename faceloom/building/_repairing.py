@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
-from faceloom.building._footage import list_footage
 from faceloom.building._hardware import Hardware
 from faceloom.building._person.wanted import Wanted
 from faceloom.building._setup import Setup
@@ -32,14 +31,9 @@ def repair(setup: Setup) -> None:
 
 def _list_manifests(setup: Setup) -> Iterator[Manifest]:
     """The last build's comes first, because it has renamed files under the names that the dataset knows."""
-    request = setup.request
     with suppress(UserError):
-        yield open_manifest(request.manifest)
+        yield open_manifest(setup.request.manifest)
     with suppress(UserError):
         file = current().scratch.file(".parquet")
-        list(
-            list_footage(
-                request.footage, file, request.columns, setup.config.listing, photos=request.stills is not None
-            )
-        )
+        setup.write_listing(file)
         yield open_manifest(file)

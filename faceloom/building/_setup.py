@@ -123,10 +123,14 @@ class Setup:
                     "run the same command again"
                 ) from None
 
-    def _list_footage(self, manifest: Path, *, stores: bool) -> None:
+    def write_listing(self, manifest: Path) -> list[str]:
+        """As :func:`list_footage`, with the options of the request."""
         request, photos = self.request, self.request.stills is not None
+        return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
+
+    def _list_footage(self, manifest: Path, *, stores: bool) -> None:
         try:
-            self.say(list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos))
+            self.say(self.write_listing(manifest))
         except UserError:
             if self._begun is not None:
                 self.say(name_missing(self.request, stores=stores))

@@ -50,10 +50,8 @@ class SampleNotes:
     """Lines on the finished samples, by subject."""
 
     other_voices: Sequence[str]
-    picture: Sequence[str]
-    audio: Sequence[str]
+    quality: Sequence[str]
     prompts: Sequence[str]
-    not_reused: Sequence[str] = ()
 
 
 def inspect_samples(setup: Setup) -> SampleNotes:
@@ -72,7 +70,7 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     audio = [*audio, *describe_music(dataset, setup.config)]
     picture += remember(dataset, "steps", lambda: [*uneven_lines(dataset, setup.config.export)])
     not_reused = setup.earlier.notes_on_left() if setup.earlier else []
-    return SampleNotes(voices, picture, audio, list(setup.prompts.lines()), not_reused)
+    return SampleNotes(voices, [*picture, *audio], [*setup.prompts.lines(), *not_reused])
 
 
 def _count_other_voices(dataset: Path) -> str | None:
@@ -90,8 +88,7 @@ def summarise(
         following = f"the same command without --limit, which goes on with {counted(beyond_limit, 'more clip')}"
     footage = [*yield_lines(result, config), *review_lines(result)]
     left_out = [*updated.copies, *totals.drops, *notes.other_voices]
-    quality = [*notes.picture, *notes.audio]
-    captions = [*updated.file_notes, *notes.prompts, *notes.not_reused]
+    captions = [*updated.file_notes, *notes.prompts]
     export = [*updated.stills.lines, *updated.exported.report]
     actions = [*totals.variety, *advice, f"next: {following}"]
-    return [*footage, *updated.people, *left_out, *quality, *captions, *export, *actions]
+    return [*footage, *updated.people, *left_out, *notes.quality, *captions, *export, *actions]
