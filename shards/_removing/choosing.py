@@ -1,0 +1,269 @@
+"""Chooses the rows that a takedown removes, and the keys that keep them out."""
+
+import os
+from collections.abc import Collection, Sequence
+from functools import cached_property, partial
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards._format.receipts import (
+    KeptOut,
+    file_key,
+    key_of,
+)
+from faceloom.shards._format.tracks import track_of
+from faceloom.shards._removing.findings import Request
+from faceloom.shards._removing.lanes import Lane
+from faceloom.shards._removing.rows import are_kept, equal, qualify, sharing
+from faceloom.shards.relations import SCHEMA as RELATIONS
+from faceloom.shards.relations import related
+from faceloom.storage._archives.names import split_member
+
+_RECOGNISED, _REPLACED = "recognised", "replaced"
+_PATHS = ("path", "path_now")
+
+
+class Choice:
+    """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
+
+    def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
+        self._ledger = ledger
+        self.why = np.full(len(ledger), "", dtype=object)
+        self._taken_before = taken_before.rows(ledger)
+        self.why[self._taken_before] = "taken down"
+        self._with_lanes = np.zeros(len(ledger), bool)
+        """The own rows of clips that lose a lane."""
+        self._archives: set[str] = set()
+
+    def listed_tracks(self, persons: Sequence[str]) -> pa.Array:
+        """The tracks that have one of these names in the user's list."""
+        names = pa.array(persons, pa.string())
+        columns = self._ledger["person_id"], qualify(self._ledger, "person_id")
+        return track_of(self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns))))
+
+    def add_named(self, request: Request, known: Collection[str]) -> list[str]:
+        """Choose what the request names. Returns the names that nothing has, unless they are of ``known`` people."""
+        missing = []
+        for kind, names, columns in (
+            ("source", request.sources, ("source_key", *_PATHS)),
+            ("person", request.persons, ("person_id",)),
+            ("licence", request.licences, ("licence",)),
+        ):
+            for name in names:
+                rows = np.zeros(len(self._ledger), bool)
+                for column in columns:
+                    rows |= equal(self._ledger[column], name)
+                if kind != "licence":
+                    rows |= equal(qualify(self._ledger, columns[0]), name)
+                if kind == "source":
+                    rows = rows if rows.any() else self._inside(name)
+                    rows = self._with_renamed(name, rows)
+                    rows |= self._same_bytes(rows)
+                self._add(rows, kind)
+                if kind == "person":
+                    maybe = equal(self._ledger["may_show"], name) | equal(qualify(self._ledger, "may_show"), name)
+                    self._add(maybe, "may show the person")
+                    rows |= maybe
+                if not rows.any() and not (kind == "person" and name in known):
+                    missing.append(f"the {kind} {name!r}")
+        return missing
+
+    def add_tracks(self, samples: Sequence[str]) -> list[str]:
+        """Choose the tracks of ``samples``, or their clips if they have none. Returns those samples that nothing has."""
+        missing, tracks = [], track_of(self._ledger)
+        for name in samples:
+            named = equal(self._ledger["clip_id"], name) | equal(self._ledger["track"], name)
+            self._add(sharing(tracks, named), "track")
+            if not named.any():
+                missing.append(f"the sample {name!r}")
+        return missing
+
+    def add_lanes(self, rows: Collection[str], lanes: Sequence[Lane]) -> None:
+        """Choose the tracks and clips with the ids ``rows``, and note the clips that lose one of ``lanes``."""
+        ids, tracks = self._ledger["clip_id"], track_of(self._ledger)
+        names = pa.array(rows, pa.string())
+        self._add(sharing(tracks, pc.or_(pc.is_in(ids, names), pc.is_in(tracks, names)).to_numpy()), _RECOGNISED)
+        self._with_lanes |= pc.is_in(ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
+
+    def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
+        """Choose all clips that may show the people of ``clips``. Returns those clips that nothing has."""
+        missing = []
+        groups = self._of_relations("person_group", relations)
+        for name in clips:
+            named = equal(self._ledger["clip_id"], name) | equal(self._ledger["source_key"], name)
+            of_people = groups.filter(pa.array(named)).drop_null().unique()
+            rows = named | pc.is_in(groups, of_people).to_numpy(zero_copy_only=False)
+            self._add(self._same_bytes(rows), "same person")  # a track or piece without a sample has no group
+            if not len(of_people):
+                missing.append(f"a sample of the clip {name!r}")
+        return missing
+
+    def add_duplicates(self) -> None:
+        """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
+        unnamed = pc.is_null(pc.coalesce(qualify(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
+        duplicate = pc.is_valid(qualify(self._ledger, "duplicate_of")).to_numpy()
+        self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
+
+    def add_copies(self, relations: Sequence[pa.Table]) -> None:
+        """Choose the copies of what is chosen, unless it is chosen for its licence alone."""
+        best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
+        chosen = best.filter(pa.array((self.why != "") & (self.why != "licence"))).unique()
+        self._add(pc.is_in(best, chosen).to_numpy(zero_copy_only=False), "copy")
+
+    def add_same_footage(self, copies: pa.Table) -> None:
+        """Like :meth:`add_copies`, for the ``copies`` that a build has found."""
+        footage = copies["footage"].take(pc.index_in(track_of(self._ledger), copies["track"].combine_chunks()))
+        chosen = footage.filter(pa.array((self.why != "") & (self.why != "licence"))).drop_null().unique()
+        self._add(pc.is_in(footage, chosen).to_numpy(zero_copy_only=False), "copy")
+
+    def add_replaced(self) -> None:
+        """Choose the replaced rows of sources that lose anything. They may show the same face under other ids."""
+        losing = sharing(qualify(self._ledger, "source_key"), self._losing() & (self.why != "licence"))
+        self._add(losing & self._ledger["replaced"].to_numpy(), _REPLACED)
+        # A corrected licence is only in the rows that count.
+        unlicensed = sharing(qualify(self._ledger, "source_key"), self.why == "licence")
+        self._add(unlicensed & self._ledger["replaced"].to_numpy(), "licence")
+
+    def keys(self, request: Request) -> frozenset[str]:
+        """By what the chosen clips are recognised if they come again."""
+        sources = qualify(self._ledger, "source_key")
+        found = {key_of("licence", name) for name in request.licences}
+        datasets = self._ledger["dataset"].unique().drop_null().to_pylist()
+        for kind, names in (("source", request.sources), ("person", request.persons)):
+            for name in names:
+                found |= {key_of(kind, qualified) for qualified in (name, *(f"{each}/{name}" for each in datasets))}
+        # Of a source that stays in part, only these clips are recognised.
+        gone = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
+        whole = self._of_whole_sources()
+        losing = self._same_bytes(self._losing())
+        paths = {path for name in _PATHS for path in self._ledger[name].filter(losing).unique().drop_null().to_pylist()}
+        found |= {*map(file_key, paths), *(key_of("archive", path) for path in self._archives)}
+        found |= {key_of("lost", name) for name in sources.filter(losing & ~whole).unique().to_pylist()}
+        found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
+        # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
+        alone = self._single_tracks()
+        found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
+        closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
+        # Another build of the footage has other ids for these rows.
+        closed |= gone & ~whole & self._ledger["revision"].is_valid().to_numpy()
+        found |= {key_of("closed", name) for name in sources.filter(pa.array(closed)).unique().to_pylist()}
+        clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
+        return frozenset(found | {key_of("clip", clip) for clip in clips})
+
+    def other_tracks(self) -> pa.Table:
+        """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
+        stay = self._closed() & (self.why == "") & are_kept(self._ledger)
+        rows = pa.table({"root": self._ledger["root"], "track": track_of(self._ledger)}).filter(pa.array(stay))
+        return rows.group_by(rows.column_names).aggregate([])
+
+    def of_named_sources(self) -> pa.Table:
+        """All rows of the sources that were named, or that lose a track."""
+        return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
+
+    def staying(self) -> pa.Table:
+        """The rows of the samples that stay."""
+        return self._ledger.filter(pa.array((self.why == "") & are_kept(self._ledger)))
+
+    def staying_beside(self) -> pa.Table:
+        """The rows of the samples that stay in sources from which a person goes."""
+        losing = self._same_bytes(self._losing() & (self.why != "licence"))
+        return self._ledger.filter(pa.array(losing & (self.why == "") & are_kept(self._ledger)))
+
+    def of_losing_sources(self, keys: frozenset[str]) -> pa.Table:
+        """All rows of the files that lose any row, or have lost one by ``keys``, and of files with the same bytes."""
+        losing = self._losing()
+        for column, key in (
+            (self._ledger["path"], file_key),
+            (qualify(self._ledger, "source_key"), partial(key_of, "closed")),
+        ):
+            names = [name for name in column.unique().drop_null().to_pylist() if key(name) in keys]
+            losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
+        return self._ledger.filter(pa.array(self._same_bytes(losing)))
+
+    def _with_renamed(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """``rows``, or else the rows of the file that has this ``name`` today. Refuses a name of two different videos."""
+        ledger, sources = self._ledger, qualify(self._ledger, "source_key")
+        has_name = pc.ends_with(ledger["path_now"], f"/{name}").fill_null(False).to_numpy()
+        keys = pc.binary_join_element_wise("/", ledger["source_key"], "")
+        today = has_name & ~pc.ends_with(keys, f"/{name}").fill_null(False).to_numpy()
+        if not rows.any() and today.any() and len(paths := ledger["path_now"].filter(has_name).unique()) > 1:
+            raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
+        rivals = (today | equal(ledger["path_now"], name)) & self._is_renamed
+        if rivals.any() and not equal(sources, name).any():
+            meant = (rows | rivals) & ~ledger["replaced"].to_numpy()
+            files = zip(
+                ledger["file_checksum"].filter(meant).to_pylist(), sources.filter(meant).to_pylist(), strict=True
+            )
+            if len(names := sorted({*{file: source for file, source in files if file}.values()})) > 1:
+                raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(names)}")
+        return rows if rows.any() else np.asarray(today, bool)
+
+    @cached_property
+    def _is_renamed(self) -> npt.NDArray[np.bool_]:
+        names = (pc.replace_substring_regex(self._ledger[each], "(?s)^.*/", "") for each in ("source_key", "path_now"))
+        return np.asarray(pc.not_equal(*names).fill_null(False), bool)
+
+    def _inside(self, name: str) -> npt.NDArray[np.bool_]:
+        """The rows from the archive, or the folder of frames, whose path is or ends with ``name``."""
+        name, holders = name.rstrip("!/"), self._holders
+        known = {path for column in holders for path in column.unique().drop_null().to_pylist()}
+        found = known & {name, str(Path(name).absolute()), os.path.realpath(name)}
+        found = found or {path for path in known if path.endswith(f"/{name}")}
+        rows = np.logical_or(*(pc.is_in(column, pa.array(found, pa.string())) for column in holders))
+        if len(found) > 1 and len(meant := holders[-1].filter(rows).unique()) > 1:
+            raise UserError(f"--source {name} may mean {meant[0]} or {meant[1]}; give its whole path")
+        self._archives |= found
+        return np.asarray(rows, bool)
+
+    @cached_property
+    def _holders(self) -> list[pa.Array]:
+        """:func:`_find_holder` of each row, as it was decided and today."""
+        coded = (self._ledger[name].combine_chunks().dictionary_encode() for name in _PATHS)
+        return [
+            pa.array(map(_find_holder, each.dictionary.to_pylist()), pa.string()).take(each.indices) for each in coded
+        ]
+
+    def _losing(self) -> npt.NDArray[np.bool_]:
+        return np.asarray((self.why != "") | self._with_lanes, bool)
+
+    def _single_tracks(self) -> npt.NDArray[np.bool_]:
+        """The rows that go for their track, not for their clip. Those that went before have their keys already."""
+        of_track = pc.is_valid(self._ledger["track"]).to_numpy()
+        return np.asarray(of_track & (self._taken_before | np.isin(self.why, ("track", "copy", _RECOGNISED))), bool)
+
+    def _closed(self) -> npt.NDArray[np.bool_]:
+        """The rows of files that lose a face whose other tracks are not known."""
+        return self._same_bytes((self.why == "track") | (self._single_tracks() & (self.why == "copy")))
+
+    def _of_whole_sources(self) -> npt.NDArray[np.bool_]:
+        """The rows of sources of which nothing stays, unless they are chosen for their licence alone."""
+        sources = qualify(self._ledger, "source_key")
+        stays = sharing(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
+        return np.asarray((self.why != "") & (self.why != "licence") & ~stays, bool)
+
+    def _add(self, rows: npt.NDArray[np.bool_], why: str) -> None:
+        self.why[rows & (self.why == "")] = why
+
+    def _same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """The rows of files with the same bytes as the sources of ``rows``."""
+        sources, originals = (qualify(self._ledger, name) for name in ("source_key", "duplicate_of"))
+        original = pc.coalesce(originals, sources)
+        return np.asarray(pc.is_in(original, original.filter(pa.array(rows)).unique()).to_numpy(), bool)
+
+    def _of_relations(self, column: str, relations: Sequence[pa.Table]) -> pa.ChunkedArray:
+        """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
+        known = pa.concat_tables([RELATIONS.empty_table(), *relations])
+        return related(self._ledger, known)[column]
+
+
+def _find_holder(path: str) -> str | None:
+    """The archive or the folder of frames that holds the source at ``path``."""
+    if member := split_member(path):
+        return member[0]
+    folder, _, name = path.rpartition("/")
+    return folder if "{n}" in name else None

@@ -1,0 +1,61 @@
+"""The ledger as a takedown reads it, and masks of its rows."""
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards._format.ledger_reading import read_files, read_parts
+from faceloom.shards._format.nulls import null_where
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.sources import Moves
+from faceloom.shards._removing.survey import Survey
+from faceloom.shards.dataset import ledger_path
+
+_COLUMNS = {
+    name: pa.string()
+    for name in (
+        *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
+        *("may_show", "track", "revision", "file_checksum"),
+    )
+}
+
+
+def read_ledger(number: int, survey: Survey) -> pa.Table:
+    """What is needed of a ledger, with the dataset's ``number`` as ``root``, ``part``, ``path_now`` and ``replaced``."""
+    root, remedy = survey.root, f"see what is damaged: faceloom verify {survey.root}"
+    listed = read_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
+    # The catalogue would hide what somebody has put back.
+    paths = [ledger_path(root, part) for part in sorted(survey.committed - survey.unchanged)]
+    changed = read_files(paths, list(_COLUMNS), remedy)
+    tables = []
+    for part in sorted(survey.committed):
+        table = next(listed if part in survey.unchanged else changed)
+        for name in _COLUMNS.keys() - set(table.column_names):
+            table = table.append_column(name, pa.nulls(len(table), pa.string()))
+        table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
+        tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
+    ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
+    ledger = ledger.append_column("path_now", Moves(root).follow(ledger)["path"])
+    ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).among(ledger)])
+    return ledger.append_column("root", pa.array(np.full(len(ledger), number)))
+
+
+def equal(column: pa.ChunkedArray, name: str) -> npt.NDArray[np.bool_]:
+    """The rows that have this ``name``."""
+    return np.asarray(pc.fill_null(pc.equal(column, name), False).to_numpy(), bool)
+
+
+def qualify(ledger: pa.Table, column: str) -> pa.ChunkedArray:
+    """The names of a column, each with its dataset before it; null where there is none."""
+    return pc.binary_join_element_wise(ledger["dataset"], null_where(pc.equal(ledger[column], ""), ledger[column]), "/")
+
+
+def sharing(ids: pa.Array, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+    """The rows that have the id of one of ``rows``."""
+    return np.asarray(pc.is_in(ids, ids.filter(pa.array(rows))).to_numpy(zero_copy_only=False), bool)
+
+
+def are_kept(rows: pa.Table) -> npt.NDArray[np.bool_]:
+    """The rows with a sample."""
+    return equal(rows["outcome"], "kept")
