@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from faceloom.curation._pipeline.aliases import find_aliased_clips
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
@@ -151,7 +152,8 @@ def _sort_clips(
     for place, rows in manifest._rows(limit, ["clip_id"]) if len(known) else ():
         ids = _parse_ids(rows["clip_id"])
         is_known[place] = known.take(np.searchsorted(known, ids), mode="clip") == ids
-    return is_known, ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
+    is_new = ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
+    return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 
 
 def _ids(clip_ids: list[str]) -> NDArray[np.uint64]:

@@ -19,8 +19,10 @@ import torch.distributed as dist
 
 from faceloom.errors import UserError
 from faceloom.host.device import gpu_fault
+from faceloom.shards._format.derivatives import Derivative, register
 from faceloom.shards._format.storage import file_names, remove_folder
 from faceloom.shards.cache import shared_cache
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.loader import resume
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training import _rehearsal
@@ -92,6 +94,7 @@ class _Run:
         self._config = job.config.model_copy(update={"data": data.recipe.data})
         self._digest, self._drawings = data.plan.digest, data.drawings
         self._course = _on_first_rank(world, lambda: set_course(job, self._record(), data.plan))
+        _on_first_rank(world, partial(_register, job))
         copies = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
         self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, copies)
         self._upload: Callable[[], None] = lambda: None
@@ -312,6 +315,13 @@ class _Run:
             **self._left_out.record(),
             **({_rehearsal.MARK: True} if job.rehearsal else {}),
         }
+
+
+def _register(job: Job) -> None:
+    """Tell the datasets of the run, for their takedowns."""
+    for root in filter(None, [*(() if job.rehearsal else job.data), job.held_out]):
+        blocks = DatasetRecord.load(root).manifest.blocks
+        register(root, Derivative.at(root, "run", job.out, blocks=blocks), replaces=not job.resume)
 
 
 def _flops(model: PortraitModel, grid: tuple[int, int], guided: bool) -> Flops:

@@ -48,7 +48,8 @@ from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.derivatives import Derivative, register, resolve
+from faceloom.shards._format.finding import DATASET_FOLDER, find_dataset
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import COLUMNS, kept_out, read_receipts, told_of
@@ -257,6 +258,8 @@ def _planned(
                 record = record.model_copy(update={"subfolder_digits": record.target._choose_digits(total)})
                 make_folder(out)
                 _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
+            if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
+                register(dataset, Derivative.at(dataset, "export", out))  # a build's own is found by its place
             if choice is not None:
                 choice.save(out)
             for folder in record.target.folders:

@@ -65,6 +65,10 @@ class Survey:
         """What the adapters list."""
         self.photos = False
         """Whether photos are sources, too."""
+        self.unread_photos: dict[str, int] = {}
+        """If they are not: their number, by folder."""
+        self.checksums: dict[tuple[str, str | None], str | None] = {}
+        """By the paths of video and audio, for the few sources that were read."""
         self.may_hold_more = False
         """Whether ``listing.all_shapes`` might have found more."""
         self.wants_absent = dataset is not None

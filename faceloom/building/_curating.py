@@ -59,6 +59,8 @@ def curate(setup: Setup, manifest: Path) -> int:
         runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(setup, plan.config))
         runner.run()
     relisting.apply()
+    if setup.earlier is not None:
+        setup.earlier.register()
     if request.reuse is not None:
         setup.say(runner._reused.lines(request.reuse))
     return beyond_limit
@@ -66,6 +68,8 @@ def curate(setup: Setup, manifest: Path) -> int:
 
 def _keep_listing(setup: Setup, plan: CurationPlan, seen: pa.Table) -> None:
     request = setup.request
+    if setup.earlier is not None:
+        setup.earlier.register()
     with writing(plan.out, "build", "build"):
         setup.sources.store(seen)
         if request.footage.absolute() == request.manifest.absolute():

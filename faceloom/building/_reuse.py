@@ -17,6 +17,7 @@ from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import read_decisions
+from faceloom.shards._format.derivatives import Derivative, register, resolve
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people import has_choice, read_people
@@ -27,7 +28,6 @@ from faceloom.shards._format.worse_copies import COPIES_NAME
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.layers import LAYERS_FOLDER
 from faceloom.shards.schema import ADDED_LAYERS
-from faceloom.storage.location import is_remote
 
 _READ_CLIPS = 4096
 
@@ -45,9 +45,9 @@ class EarlierBuild:
         dataset = find_dataset(given)
         if RECORD_NAME not in file_names(dataset):
             raise UserError(f"--reuse {given}: there is no build; give the --out of an earlier `faceloom build`")
-        if _resolved(dataset) == _resolved(new):
+        if resolve(dataset) == resolve(new):
             raise UserError(f"--reuse {given} is this build itself; choose another --out")
-        if _resolved(dataset) in _resolved(new).parents:
+        if resolve(dataset) in resolve(new).parents:
             raise UserError(f"--out lies in {dataset}, which is only read; choose another --out")
         # Not DatasetRecord.load, which would finish an interrupted takedown. Until then, its receipt may be missing.
         path, remedy = dataset / RECORD_NAME, "restore it, or build without --reuse"
@@ -128,6 +128,12 @@ class EarlierBuild:
             for receipt in read_receipts(self.dataset):
                 write_receipt(self.new, receipt)
 
+    def register(self) -> None:
+        """Tell the earlier dataset of the new one: before its first block, and again once it has an id."""
+        record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
+        new_id = record._id if record and record.complete else None
+        register(self.dataset, Derivative.at(self.dataset, "second cut", self.new, new_id))
+
     def notes(self) -> list[str]:
         """What the user should know before the run."""
         notes = []
@@ -167,7 +173,3 @@ def _entries(dataset: Path, name: str) -> set[str]:
 
 def _closes(keys: frozenset[str]) -> bool:
     return any(key.startswith("closed:") for key in keys)
-
-
-def _resolved(path: Path) -> Path:
-    return path if is_remote(path) else path.resolve()

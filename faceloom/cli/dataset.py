@@ -39,7 +39,8 @@ def verify(
             metavar="NAME",
             help="Accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
             "of training returns. For shards, the damaged blocks are emptied. For layers, analysis and "
-            "dataset.json, what is damaged is deleted. layers/NAME and measures/NAME are deleted whole.",
+            "dataset.json, what is damaged is deleted. layers/NAME and measures/NAME are deleted whole. "
+            "For derivatives, the dataset forgets the exports, repacks and runs that are no longer there.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -78,6 +79,7 @@ def _advise_repair(dataset: Path, files: list[str]) -> str:
 
 def _forget(dataset: Path, names: list[str]) -> None:
     from faceloom.shards._contents.presence import forget_lost
+    from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER
     from faceloom.shards._format.leases import writing
     from faceloom.shards._repairing.discarding import DISCARDABLE, WHOLE, discard_damaged, discard_whole
     from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
@@ -98,6 +100,11 @@ def _forget(dataset: Path, names: list[str]) -> None:
 
                 emptied = counted(len(forget_blocks(dataset)), "damaged block")
                 typer.echo(f"emptied {emptied}; `build` or `curate` adds the footage that is still there", err=True)
+                continue
+            if name == DERIVATIVES_FOLDER:
+                from faceloom.building._derivatives.finding import forget_gone
+
+                typer.echo(f"forgot {', '.join(forget_gone(dataset)) or 'nothing: all are still there'}", err=True)
                 continue
             lost = forget_lost(dataset, name)
             typer.echo(f"{name} is accepted as it is, with {counted(len(lost), 'lost file')}", err=True)

@@ -2,7 +2,7 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -12,23 +12,23 @@ import typer
 from faceloom.cli._spreading import spreading
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
-from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
+    from faceloom.building._derivatives.takedown import Takedown
     from faceloom.shards._removing.takedown import Found
 
 commands = typer.Typer()
 
 _SHOWN = 20
+_LEFT = {"derivatives": "unreached folder", "unsearched": "unsearched source", "doubtful": "doubtful track"}
 _VOICE = "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
 _NOT_REACHED = (
     "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
-    "other exports; the command that made one removes the clips from it",
-    "other audit pages, contact sheets, and validation videos of training runs",
-    "other builds of the same footage that were not named, also those made with --reuse: each has its own analysis",
-    "backups and repacked datasets that were not named, and the caches of readers, trainers and Hugging Face datasets",
+    "other audit pages and contact sheets",
+    "backups and other copies, other builds of the same footage, and the caches of trainers and Hugging Face datasets",
+    "exports, repacks, second cuts and runs that were made by an older version, or without write access to the dataset",
     "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
 )
 
@@ -38,7 +38,9 @@ def takedown(
     datasets: Annotated[
         list[Path],
         typer.Argument(
-            metavar="DATASET...", parser=locate_dataset, help="Builds or datasets to remove it from: folders or URLs."
+            metavar="DATASET...",
+            parser=locate_dataset,
+            help="Builds or datasets to remove it from, and any of their exports and runs: folders or URLs.",
         ),
     ],
     sources: Annotated[
@@ -80,84 +82,93 @@ def takedown(
         ),
     ] = None,
     address: RayAddress = None,
+    everywhere: Annotated[
+        bool,
+        typer.Option(
+            "--everywhere",
+            help="Also remove it from all exports, repacks, second cuts and runs that were made from them.",
+        ),
+    ] = False,
 ) -> None:
     """Remove all clips and samples of a source, person, track or licence, and keep them out of later runs.
 
     Without any of these, remove from all DATASETs what was ever taken down from one of them. Start with --plan.
     """
-    from contextlib import ExitStack
-
-    from faceloom.building._takedown import Beside
-    from faceloom.shards._removing.takedown import Request, find, reserved, take_down
+    from faceloom.building._derivatives.reach import Reach
+    from faceloom.building._derivatives.takedown import Takedown
+    from faceloom.shards._removing.takedown import Request, reserved
 
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
-    console = text_console()
-    receipts: dict[Path, str] = {}
-    cleared: list[str] = []
-    with spreading("searching" if plan else "taking down", address), ExitStack() as held:
-        if not plan:
-            held.enter_context(reserved(datasets))
-        beside = {root: Beside.of(root) for root in datasets}
-        findings = find(datasets, request)
-        if not as_json:
-            for each in findings.found:
-                console.print(
-                    f"{each.root}: {counted(each.clips, 'clip')}, {counted(each.samples, 'sample')} "
-                    f"in {counted(each.shards, 'shard')}",
-                    highlight=False,
-                    soft_wrap=True,
-                )
-                for source in each.sources[:_SHOWN]:
-                    console.print(f"  {source}", highlight=False, soft_wrap=True)
-                if len(each.sources) > _SHOWN:
-                    console.print(f"  and {counted(len(each.sources) - _SHOWN, 'more source')}, which --json lists")
-                for line in chain(_track_lines(each, plan=plan), _person_lines(each)):
-                    console.print(f"  {line}", highlight=False, soft_wrap=True)
-                if each.analysed:
-                    clips = counted(each.analysed_clips, "clip")
-                    line = f"  also covers the stored analysis of {clips}, with everybody else in them"
-                    console.print(line, highlight=False, soft_wrap=True)
-                if each.decisions:
-                    console.print(f"  also covers {counted(each.decisions, 'decision')} of reviewers", highlight=False)
-                for path in beside[each.root].paths:
-                    console.print(f"  also covers {path}", highlight=False, soft_wrap=True)
-        if not plan:
-            for outputs in beside.values():
-                held.enter_context(outputs.reserved())
-            receipts = take_down(findings, reason)
-            cleared = [line for each in findings.found for line in beside[each.root].clear(changed=each.changes)]
-            _remove_indexes()
+    with spreading("searching" if plan else "taking down", address):
+        reach = Reach(datasets, everywhere=everywhere)
+        with reserved([] if plan else reach.datasets):
+            planned = Takedown(reach, datasets, request)
+            for each in () if as_json else planned.findings.found:
+                _say(_dataset_lines(planned, each, plan=plan))
+            receipts, lines = ({}, []) if plan else planned.carry_out(reason)
     if as_json:
-        print_json(
-            [
-                {
-                    **each.as_json(),
-                    "receipt": receipts.get(each.root),
-                    "beside": [str(path) for path in beside[each.root].paths],
-                    "not_reached": _not_reached([each]),
-                }
-                for each in findings.found
-            ]
-        )
+        print_json([_as_json(planned, each, receipts.get(each.root)) for each in planned.findings.found])
         return
-    lines = [*cleared, *(f"receipt: {root / receipt}" for root, receipt in receipts.items())]
+    lines += [f"receipt: {root / receipt}" for root, receipt in receipts.items()]
     if not plan and not lines:
         lines.append("nothing to do: it was taken down before")
-    lines += ["remove these yourself:", *(f"  {place}" for place in _not_reached(findings.found))]
+    lines += ["remove these yourself:", *(f"  {place}" for place in _not_reached(planned.findings.found))]
+    lines += _verdict_lines(planned, plan=plan)
     if plan:
         lines.append("nothing was changed; to remove it, run the same command without --plan")
+    _say(lines)
+
+
+def _say(lines: Iterable[str]) -> None:
     for line in lines:
-        console.print(line, highlight=False, soft_wrap=True)
+        text_console().print(line, highlight=False, soft_wrap=True)
 
 
-def _remove_indexes() -> None:
-    """All of them: they hold names and content, also of an archive's earlier versions and of archives with captions."""
-    from faceloom.storage._archives.index import remove_indexes
+def _as_json(planned: "Takedown", found: "Found", receipt: str | None) -> dict[str, object]:
+    return {
+        **found.as_json(),
+        "receipt": receipt,
+        "beside": _list_beside(planned, found),
+        "not_reached": _not_reached([found]),
+        "runs": [str(run.path) for run in planned.runs if run.origin == found.root],
+        "left": [{"path": str(each.path), "kind": each.entry.kind, "problem": each.problem} for each in planned.left],
+        "complete": not planned.count_left(),
+    }
 
-    try:
-        remove_indexes()
-    except OSError as error:
-        raise UserError(f"cannot delete the indexes of archives ({error}); fix that, then run this again") from None
+
+def _list_beside(planned: "Takedown", found: "Found") -> list[str]:
+    return [str(path) for outputs in planned.outputs if outputs.dataset == found.root for path in outputs.paths]
+
+
+def _dataset_lines(planned: "Takedown", found: "Found", *, plan: bool) -> Iterator[str]:
+    samples = f"{counted(found.samples, 'sample')} in {counted(found.shards, 'shard')}"
+    yield f"{found.root}: {counted(found.clips, 'clip')}, {samples}"
+    yield from (f"  {source}" for source in found.sources[:_SHOWN])
+    if len(found.sources) > _SHOWN:
+        yield f"  and {counted(len(found.sources) - _SHOWN, 'more source')}, which --json lists"
+    yield from (f"  {line}" for line in chain(_track_lines(found, plan=plan), _person_lines(found)))
+    if found.analysed:
+        yield f"  also covers the stored analysis of {counted(found.analysed_clips, 'clip')}, with everybody else in them"
+    if found.decisions:
+        yield f"  also covers {counted(found.decisions, 'decision')} of reviewers"
+    yield from (f"  also covers {path}" for path in _list_beside(planned, found))
+
+
+def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
+    if planned.runs:
+        yield "these training runs had some of the samples; their checkpoints keep what they learned:"
+        yield from dict.fromkeys(f"  {run.path}" for run in planned.runs)
+    if plan and planned.videos:
+        yield f"also covers {counted(len(planned.videos), 'validation video')}"
+    if planned.left:
+        how = "" if all(each.problem for each in planned.left) else "; name them too, or add --everywhere"
+        yield f"these may still hold it{how}:"
+        yield from (f"  {each.path}: {each.problem or f'{each.entry.kind} of {each.origin}'}" for each in planned.left)
+    verb = "would be" if plan else "is"
+    left = ", ".join(counted(count, _LEFT[name]) for name, count in planned.count_left().items())
+    yield (
+        f"the takedown {verb} incomplete: {left}" if left else f"the takedown {verb} complete for all that is recorded"
+    )
 
 
 def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:

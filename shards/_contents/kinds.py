@@ -13,6 +13,7 @@ from faceloom.shards._format.captions import CAPTIONS_ADVICE, CAPTIONS_FOLDER, C
 from faceloom.shards._format.card import CARD_NAME
 from faceloom.shards._format.catalogue import CATALOGUE_FOLDER
 from faceloom.shards._format.decisions import DECISIONS_NAME
+from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER, read_derivatives
 from faceloom.shards._format.inventory import INVENTORY_NAME, read_inventory
 from faceloom.shards._format.measures import MEASURES_FOLDER
 from faceloom.shards._format.people import PEOPLE_NAME, PEOPLE_REPAIR, read_people
@@ -184,6 +185,7 @@ KINDS = (
     Kind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     Kind(SOURCES_NAME, checking.by_reading(read_sources), NOTHING, erasing.erase_sources, "remade"),
+    Kind(DERIVATIVES_FOLDER, checking.by_reading(read_derivatives), NOTHING, NOTHING, "left"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
     Kind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),

@@ -15,6 +15,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.kinds import find_kind
 from faceloom.shards._format.card import SHARDS_CARD_NAME
+from faceloom.shards._format.derivatives import Derivative, register
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.storage import (
     file_names,
@@ -65,6 +66,8 @@ def building(source: Path, out: Path) -> Iterator[Unfinished]:
     try:
         with _explained(out.absolute()), _in_place(out) if is_remote(out) else _beside(out.absolute()) as new:
             yield new
+            assert new.record is not None
+            register(source, Derivative.at(source, "repack", out, new.record._id))
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {source}") from None
 

@@ -7,7 +7,7 @@ name from whoever reads the file, but not from whoever guesses the name.
 import hashlib
 import os
 import unicodedata
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -30,8 +30,11 @@ from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote
 
 RECEIPT_FILES = "[!.]*.json"
-COLUMNS = ("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track")
-"""What a clip is recognised by: columns of the ledger and, but for ``of_clip`` and ``track``, of the manifest."""
+COLUMNS = (
+    *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
+    "file_checksum",
+)
+"""The columns of the ledger by which a clip is recognised. A manifest has some of them."""
 
 
 class Receipt(SealedRecord):
@@ -51,6 +54,14 @@ class Receipt(SealedRecord):
     """How many decisions of reviewers were removed, or lost some of their places."""
     removed_decisions: tuple[str, ...] = Field((), exclude_if=lambda ids: not ids)
     """Their random ids, by which those that were removed stay out."""
+    complete: bool | None = Field(None, exclude_if=lambda complete: complete is None)
+    """Whether the command has ended with nothing ``left``. Released versions did not say."""
+    left: Mapping[str, int] = Field({}, exclude_if=lambda left: not left)
+    """How many ``derivatives`` it did not reach, places are ``unsearched``, and tracks are ``doubtful``."""
+    unsearched: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
+    """The keys of these places. Without the person's embeddings, no later search can make up for them."""
+    runs: tuple[str, ...] = Field((), exclude_if=lambda runs: not runs)
+    """The training runs that had any of the samples, by their files in ``derivatives/``."""
 
     @property
     def name(self) -> str:
@@ -66,6 +77,7 @@ def key_of(kind: str, name: str) -> str:
     down from it that nothing would recognise in another window. A ``lane`` that was taken down, and one that is
     ``doubtful``, have their :func:`lane_names`. A track that stays is ``beside`` a person whom its crop may show.
     A source has ``lost`` something if any of its rows went. An ``archive`` is named by its path.
+    See also :func:`make_content_keys`.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
@@ -76,6 +88,16 @@ def file_key(path: str) -> str:
         return key_of("file", path)
     file, *member = split_member(path) or [path]
     return key_of("file", "!/".join([os.path.realpath(file), *member]))
+
+
+def make_content_keys(checksum: str, sources: Collection[str] = ()) -> set[str]:
+    """The keys of a video with this ``size:crc32c``. Its ``size`` says which files are worth reading.
+
+    If all of it goes, that is its ``content``. If it stays in part as these ``sources``, it is ``partial``. The other keys
+    say which part only under these names, so they are ``known``.
+    """
+    known = {key_of("known", f"{checksum} {source}") for source in sources}
+    return {key_of("size", checksum.partition(":")[0]), key_of("partial" if known else "content", checksum), *known}
 
 
 @dataclass(frozen=True)
@@ -113,6 +135,13 @@ class KeptOut:
         keys = (key_of(kind, f"{clip['dataset']}/{clip['source_key']}") for kind in ("closed", "lost"))
         return bool(self.keys) and (not self.keys.isdisjoint(keys) or file_key(clip["path"]) in self.keys)
 
+    def is_alias(self, checksum: str, source: str) -> bool:
+        """Whether the video with this ``checksum`` has lost anything, and ``DATASET/NAME`` would let that back in."""
+        if key_of("source", source) in self.keys:
+            return False
+        is_known = key_of("known", f"{checksum} {source}") in self.keys
+        return key_of("content", checksum) in self.keys or (key_of("partial", checksum) in self.keys and not is_known)
+
     def knows(self, kind: str) -> bool:
         """Whether there is any key of this ``kind``."""
         return any(key.startswith(f"{kind}:") for key in self.keys)
@@ -131,7 +160,7 @@ class KeptOut:
         """Which rows of a ledger or manifest must stay out."""
         if not self.keys:
             return np.zeros(len(table), bool)
-        present = [name for name in COLUMNS if name in table.column_names]
+        present = [name for name in (*COLUMNS, "outcome") if name in table.column_names]
         found = (self.has(row) for batch in table.select(present).to_batches() for row in batch.to_pylist())
         return np.fromiter(found, bool, len(table))
 
@@ -151,6 +180,9 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     # Without tracks, a clip counts as one.
     if track := clip.get("track") or ("of_clip" in clip and (clip["of_clip"] or clip.get("clip_id"))):
         yield "track", track
+    # Failed downloads of different videos may hold the same error page.
+    if clip.get("file_checksum") and clip.get("outcome") != "failed":
+        yield "content", clip["file_checksum"].partition("+")[0]
     if clip.get("licence"):
         yield "licence", clip["licence"]
 

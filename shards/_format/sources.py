@@ -25,11 +25,13 @@ SCHEMA = pa.schema(
         ("taken_down", pa.string()),
         ("missing", pa.bool_()),
         ("list", pa.int64()),
+        ("unread_photos", pa.string()),
     ]
 )
 """``size`` and ``stamp`` hold only while the source has this ``revision``. The paths are null unless it has moved.
 ``taken_down`` is null unless the source has lost clips. It has the known checksums of its files, with spaces between.
-A file that is ``missing`` has given up its name. ``list`` is a hash of the path of the list that had all its clips, or 0."""
+A file that is ``missing`` has given up its name. ``list`` is a hash of the path of the list that had all its clips, or 0.
+A row with ``unread_photos`` is no source: that footage has ``size`` photos, and the build had no ``--stills``."""
 
 
 def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
@@ -42,6 +44,11 @@ def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
 def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:
     """The ``source`` of each row of a ledger or manifest."""
     return hash_texts(rows["dataset"], rows["source_key"])
+
+
+def strip_audio(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
+    """The checksums of the videos alone."""
+    return pc.list_element(pc.split_pattern(checksums, "+"), 0)
 
 
 def look_up_sorted(table: pa.Table, sources: NDArray[np.uint64]) -> pa.Table:
@@ -58,7 +65,11 @@ def read_sources(root: Path) -> pa.Table:
             return SCHEMA.empty_table()
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             stored = file.read(use_threads=False)
-        later = {name: pa.nulls(len(stored)) for name in ("missing", "list") if name not in stored.column_names}
+        later = {
+            name: pa.nulls(len(stored))
+            for name in ("missing", "list", "unread_photos")
+            if name not in stored.column_names
+        }
         return with_columns(stored, **later).cast(SCHEMA)
     except (pa.ArrowException, OSError, ValueError) as error:
         raise UserError(

@@ -17,9 +17,11 @@ from faceloom.shards._format.receipts import (
     key_of,
 )
 from faceloom.shards._format.tracks import track_of
+from faceloom.shards._removing.contents import find_same_content, list_content_keys
 from faceloom.shards._removing.findings import Request
 from faceloom.shards._removing.lanes import Lane
-from faceloom.shards._removing.rows import are_kept, equal, qualify, sharing
+from faceloom.shards._removing.rows import add_stored_checksums, are_kept, equal, qualify, sharing
+from faceloom.shards._removing.survey import Survey
 from faceloom.shards.relations import SCHEMA as RELATIONS
 from faceloom.shards.relations import related
 from faceloom.storage._archives.names import split_member
@@ -32,7 +34,7 @@ class Choice:
     """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
 
     def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
-        self._ledger = ledger
+        self._ledger, self._before = ledger, taken_before
         self.why = np.full(len(ledger), "", dtype=object)
         self._taken_before = taken_before.rows(ledger)
         self.why[self._taken_before] = "taken down"
@@ -64,6 +66,7 @@ class Choice:
                     rows = rows if rows.any() else self._inside(name)
                     rows = self._with_renamed(name, rows)
                     rows |= self._same_bytes(rows)
+                    rows |= find_same_content(self._ledger, rows)
                 self._add(rows, kind)
                 if kind == "person":
                     maybe = equal(self._ledger["may_show"], name) | equal(qualify(self._ledger, "may_show"), name)
@@ -107,6 +110,7 @@ class Choice:
         """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
         unnamed = pc.is_null(pc.coalesce(qualify(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
         duplicate = pc.is_valid(qualify(self._ledger, "duplicate_of")).to_numpy()
+        self._add(find_same_content(self._ledger, self._of_whole_sources()) & unnamed, "copy")
         self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
 
     def add_copies(self, relations: Sequence[pa.Table]) -> None:
@@ -155,6 +159,15 @@ class Choice:
         clips = self._ledger["clip_id"].filter(pa.array(gone & ~whole & ~alone)).to_pylist()
         return frozenset(found | {key_of("clip", clip) for clip in clips})
 
+    def content_keys(self, surveys: Sequence[Survey]) -> set[str]:
+        """By what their videos are recognised under other names. Footage may come back with another licence."""
+        ledger, losing = self._ledger, self._losing() & (self.why != "licence")
+        losing[losing.copy()] = ~self._before.among("licence", ledger["licence"].filter(losing).fill_null(""))
+        for number, survey in enumerate(surveys):
+            parts = ledger["part"].filter(losing & (ledger["root"].to_numpy() == number)).unique().to_pylist()
+            ledger = add_stored_checksums(ledger, number, survey, survey.unchanged.intersection(parts))
+        return set(list_content_keys(ledger, losing, losing & self._of_whole_sources()))
+
     def other_tracks(self) -> pa.Table:
         """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
         stay = self._closed() & (self.why == "") & are_kept(self._ledger)
@@ -166,8 +179,8 @@ class Choice:
         return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
 
     def staying(self) -> pa.Table:
-        """The rows of the samples that stay."""
-        return self._ledger.filter(pa.array((self.why == "") & are_kept(self._ledger)))
+        """The rows that stay."""
+        return self._ledger.filter(pa.array(self.why == ""))
 
     def staying_beside(self) -> pa.Table:
         """The rows of the samples that stay in sources from which a person goes."""

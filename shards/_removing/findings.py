@@ -21,6 +21,7 @@ from faceloom.shards._removing.lanes import Lane
 from faceloom.shards._removing.people_shown import Track, track_of_lane
 from faceloom.shards._removing.rows import are_kept, equal, qualify
 from faceloom.shards._removing.survey import Survey
+from faceloom.shards._removing.unsearched import Gap
 from faceloom.shards.relations import clip_of
 
 
@@ -73,6 +74,10 @@ class Found:
     reviewed: DecisionsLeft | None = None
     """What stays of the decisions of reviewers, if there are any."""
     survey: Survey | None = field(default=None, compare=False, repr=False)
+    _gaps: tuple[Gap, ...] = ()
+    """``unsearched``, with its sources."""
+    _runs: tuple[str, ...] = ()
+    """As in the receipt."""
 
     @property
     def decisions(self) -> int:
@@ -140,6 +145,7 @@ class Found:
             "lanes_without_samples": [each.as_json() for each in self.bare_lanes],
             "doubtful": [each.track.as_json() | {"why": each.why} for each in self.doubts],
             "unsearched": self.unsearched,
+            "unsearched_sources": sorted({source for gap in self._gaps for source in gap.sources}),
         }
 
 

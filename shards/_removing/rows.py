@@ -1,16 +1,21 @@
 """The ledger as a takedown reads it, and masks of its rows."""
 
+from collections.abc import Collection
+
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.ledger_reading import read_files, read_parts
-from faceloom.shards._format.nulls import null_where
+from faceloom.shards._format.nulls import null_unless, null_where
 from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.sources import Moves
+from faceloom.shards._format.sources import Moves, strip_audio
+from faceloom.shards._format.stored_checksums import read_stored_checksums
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.relations import clip_of
 
 _COLUMNS = {
     name: pa.string()
@@ -36,9 +41,22 @@ def read_ledger(number: int, survey: Survey) -> pa.Table:
         table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
         tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
+    ledger = with_columns(ledger, file_checksum=strip_audio(ledger["file_checksum"]))
     ledger = ledger.append_column("path_now", Moves(root).follow(ledger)["path"])
     ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).among(ledger)])
-    return ledger.append_column("root", pa.array(np.full(len(ledger), number)))
+    ledger = ledger.append_column("root", pa.array(np.full(len(ledger), number)))
+    return add_stored_checksums(ledger, number, survey, survey.committed - survey.unchanged)
+
+
+def add_stored_checksums(ledger: pa.Table, number: int, survey: Survey, parts: Collection[int]) -> pa.Table:
+    """``ledger`` with the checksums that older versions stored only in the analysis, for some ``parts`` of one dataset."""
+    checksums, own = ledger["file_checksum"], pc.equal(ledger["root"], number)
+    newer = ledger["part"].filter(pc.and_(own, checksums.is_valid())).unique().to_pylist()
+    if not (older := sorted(set(parts).intersection(survey.records).difference(newer))):
+        return ledger
+    stored = read_stored_checksums(survey.root, older)
+    found = strip_audio(stored["source"]).take(pc.index_in(clip_of(ledger), stored["clip_id"]))
+    return with_columns(ledger, file_checksum=pc.coalesce(checksums, null_unless(own, found)))
 
 
 def equal(column: pa.ChunkedArray, name: str) -> npt.NDArray[np.bool_]:

@@ -13,11 +13,11 @@ from itertools import chain
 from logging import getLogger
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import read_holder
 from faceloom.shards._format.captions import CAPTIONS
 from faceloom.shards._format.card import update_card
@@ -28,6 +28,7 @@ from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.measures import catalogue_measures
+from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.receipts import (
     RECEIPTS_FOLDER,
     KeptOut,
@@ -43,11 +44,12 @@ from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
 from faceloom.shards._removing.choosing import Choice
+from faceloom.shards._removing.contents import recall_content_keys
 from faceloom.shards._removing.decisions import decisions_left
 from faceloom.shards._removing.doubts import IN_CROP, MAY_BE, doubts_in
 from faceloom.shards._removing.findings import Findings, Found, FoundSource, Request
 from faceloom.shards._removing.people_shown import tracks_in
-from faceloom.shards._removing.recognised import Recognised, finds_people, recognise, rows_of
+from faceloom.shards._removing.recognised import finds_people, recognise, rows_of
 from faceloom.shards._removing.removal import (
     remove_analysed,
     remove_clips,
@@ -55,8 +57,9 @@ from faceloom.shards._removing.removal import (
     remove_strays,
     rename_groups,
 )
-from faceloom.shards._removing.rows import equal, qualify, read_ledger
+from faceloom.shards._removing.rows import are_kept, equal, qualify, read_ledger, sharing
 from faceloom.shards._removing.survey import Survey
+from faceloom.shards._removing.unsearched import find_gaps, find_other_names, recall_gaps
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import find_relations, read_relations
 
@@ -82,17 +85,19 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
         yield
 
 
-def find(roots: Sequence[Path], request: Request) -> Findings:
+def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] = ()) -> Findings:
     """Find what ``request`` concerns. An empty one stands for all that was ever taken down from one of the datasets.
 
     That is how a restored backup is cleaned, so it trusts no file: see :class:`Survey`.
     A source also stands for files with the same bytes. If a build or ``faceloom copies`` has looked for copies, those are
     found as well. Raises :class:`UserError` if a dataset cannot be read, and for a name that none of them has.
+    The ``_derived`` datasets were not named by the user, and need no ``faceloom copies`` of their own.
     """
     if len({root.absolute() for root in roots}) < len(roots):
         raise UserError("a dataset is given twice; name each one once")
     records = [DatasetRecord.load(root) for root in roots]
-    receipts = [receipt for root in roots for receipt in read_receipts(root)]
+    of_root = [read_receipts(root) for root in roots]
+    receipts = list(chain(*of_root))
     done = tuple(receipt for receipt in receipts if not request or receipt.request == request.digest)
     if not request and not done:
         raise UserError(
@@ -100,7 +105,13 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         )
     surveys = [Survey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(number, survey) for number, survey in enumerate(surveys))
-    chosen = Choice(ledger, KeptOut(frozenset(key for receipt in done for key in receipt.keys)))
+    taken_before = KeptOut(frozenset(key for receipt in done for key in receipt.keys))
+    # sources.parquet does not say why a source went, and footage may come back with another licence.
+    for number, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
+        if any(each.complete is None for each in of_root[number]):
+            rest = taken_before.without(ledger.filter(pc.field("root") == number))
+            taken_before = KeptOut(taken_before.keys.union(recall_content_keys(root, rest)))
+    chosen = Choice(ledger, taken_before)
     finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
     former = {name: [each for each in receipts if key_of("person", name) in each.keys] for name in request.persons}
@@ -112,8 +123,11 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
         chosen.add_lanes(rows_of(root, recognised.theirs), recognised.going)
     for root in roots if request.tracks else ():
         chosen.add_tracks(find_successors(root, request.tracks, of_lane=True))
+    if request.tracks and roots[1:]:
+        chosen.add_tracks(_find_same_lanes(roots, track_of(ledger.filter(chosen.why == "track"))))
     if request.same_person:
-        missing += chosen.add_people(request.same_person, _relations(roots, records, strict=True))
+        compared = [read_relations(*each) for each in zip(roots, records, strict=True) if each[0] not in _derived]
+        missing += chosen.add_people(request.same_person, compared)
     if missing and not done and (all(finished) or not len(ledger)):
         if near := _same_file_name(ledger, request.sources):
             raise UserError(
@@ -129,14 +143,14 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
             f'{roots[0]} "{query}"{ids}'
         )
     chosen.add_duplicates()
-    chosen.add_copies(_relations(roots, records, strict=False))
+    chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
     for root in roots:
         chosen.add_same_footage(read_copies(root))
     chosen.add_replaced()
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
-    keys = chosen.keys(request) | {key for receipt in done for key in receipt.keys}
+    keys = chosen.keys(request) | chosen.content_keys(surveys) | taken_before.keys
     keys = keys.union(*(each.keys for each in people))
     staying, with_people = chosen.staying(), bool(request.persons) and any(map(finds_people, records))
     found = []
@@ -153,34 +167,31 @@ def find(roots: Sequence[Path], request: Request) -> Findings:
                 losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
             analysed = with_analysis(survey, losing)
         shares_audio = bool(len(beside.filter(own)))
-        lanes, samples = tuple(people[number].going), staying.filter(own)
+        rest = staying.filter(own)
+        lanes, samples = tuple(people[number].going), rest.filter(are_kept(rest))
         doubts = tuple(doubts_in(root, people[number], samples, before))
         keys |= {key_of("beside", each.track.name) for each in doubts if each.why == IN_CROP}
-        unsearched = tuple(_unsearched(people[number], samples, finished=finished[number])) if with_people else ()
         stay = len(others.filter(own))
         lost, taken_down = rows.filter(own), KeptOut(keys | kept_out(root).keys)
         reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons)
+        gaps = tuple(find_gaps(root, rest, people[number].people, finished=finished[number])) if with_people else ()
+        missed = frozenset(
+            key for each in chain(done, *former.values()) if each in of_root[number] for key in each.unsearched
+        )
+        gaps += tuple(recall_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
+        gaps += tuple(find_other_names(rest, taken_down))
+        unsearched = tuple(gap.warning for gap in gaps)
         found.append(
-            Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, unsearched, reviewed, survey)
+            Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, unsearched, reviewed, survey, gaps)
         )
     return Findings(request, tuple(found), keys, done)
 
 
-def _unsearched(found: Recognised, samples: pa.Table, *, finished: bool) -> Iterator[str]:
-    """Where no face was compared with those of the people. ``samples`` are the rows that stay."""
-    if not finished:
-        yield (
-            "the run is not finished, and nothing recognises the person in the footage that it has left; finish it first, or "
-            "look for them afterwards with `faceloom people`"
-        )
-    unknown = samples.filter(pc.invert(pc.is_in(track_of(samples), found.people["track"].combine_chunks())))
-    if len(unknown):
-        sources = unknown["source_key"].unique().to_pylist()
-        more = f" and {counted(len(sources) - 1, 'other source')}" if len(sources) > 1 else ""
-        yield (
-            f"the person was not searched for in {counted(len(track_of(unknown).unique()), 'track')} without an embedding, "
-            f"in {sources[0]}{more}; --source NAME --plan lists the tracks of a source"
-        )
+def _find_same_lanes(roots: Sequence[Path], tracks: pa.Array) -> list[str]:
+    """The ids that ``tracks`` have in all datasets. Another cut of the footage has the same lanes, but other samples."""
+    people = pa.concat_tables(read_people(root, ["dataset", "source_key", "t0_s", "face", "track"]) for root in roots)
+    named = np.asarray(pc.is_in(people["track"], tracks), bool)
+    return list(people["track"].filter(sharing(lane_names(people), named)).drop_null().unique().to_pylist())
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
@@ -207,6 +218,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             keys=tuple(sorted(findings.keys)),
             decisions=each.decisions,
             removed_decisions=() if each.reviewed is None else each.reviewed.removed,
+            complete=False,  # until what was made from the dataset has followed
+            unsearched=tuple(sorted(key for gap in each._gaps for key in gap.keys)),
+            runs=each._runs,
         )
         remove_strays(each.root, each.survey)
         if each.changes:
@@ -261,9 +275,3 @@ def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
     files = {Path(name).name for name in names if not any(equal(column, name).any() for column in known)}
     keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
     return [key for key in keys if key.rpartition("/")[2] in files][:5]
-
-
-def _relations(roots: Sequence[Path], records: Sequence[DatasetRecord], *, strict: bool) -> list[pa.Table]:
-    if strict:
-        return [read_relations(root, record) for root, record in zip(roots, records, strict=True)]
-    return [found for root in roots if (found := find_relations(root)) is not None]

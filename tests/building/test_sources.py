@@ -18,9 +18,9 @@ from rich.console import Console
 from faceloom.building import _setup
 from faceloom.building._curating import curate
 from faceloom.building._request import Request
-from faceloom.building._sources import contents
 from faceloom.curation import run as running
 from faceloom.curation._lengths import LengthReader
+from faceloom.curation._pipeline import contents
 from faceloom.curation._pipeline.fetch import read_checksum
 from faceloom.curation.footage._length import local_length_s
 from faceloom.curation.footage.video import VideoError

@@ -34,7 +34,7 @@ from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, read_decisions, write_decisions
 from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import place_of, read_samples
-from faceloom.shards._format.storage import write_atomic
+from faceloom.shards._format.storage import files_below, write_atomic
 from faceloom.storage.transfers import StorageConfig
 
 TAKES = range(10)
@@ -71,11 +71,25 @@ def recognise(video):
     return round((np.median(middle[44:52, 2:8]) - 40) / 20)
 
 
+def takes_below(folder):
+    """The takes in all tars, videos and stills."""
+    files = files_below(folder)
+    loose = (recognise(file.read_bytes()) for file in files if file.suffix in (".mp4", ".jpg"))
+    return {*loose, *(take for file in files if file.suffix == ".tar" for take in _read_tar(file).values())}
+
+
+def _read_tar(tar):
+    with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
+        videos = (each for each in members if each.name.endswith(".mp4"))
+        return {each.name[:16]: recognise(members.extractfile(each).read()) for each in videos}
+
+
 def work_here(patch):
     """Replace Ray, and leave out the audit page, which would take most of the time."""
     patch.delenv("RAY_ADDRESS", raising=False)
     for module in _CONNECTING.split():
         patch.setattr(f"faceloom.{module}.connect", lambda _: {"CPU": 2.0})
+    patch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
     patch.setattr("os.fsync", lambda _: None)
     patch.setattr(ray, "get", lambda value: value)
@@ -189,11 +203,16 @@ class Studio:
         options = {"target": "musubi", "frames": 65, "size": "144x96", "caption": "plain", "quiet": True} | options
         return faceloom.build(self.given, out or self.out, settings=SETTINGS | (settings or {}), **options)
 
-    def run(self, command, *arguments):
+    def export_to(self, out):
+        options = ("--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain")
+        code, told = self.run("export-clips", *options, "--out", out)
+        assert code == 0, told
+
+    def run(self, command, *arguments, dataset=None):
         """The exit code and the output."""
         with redirect_stdout(told := io.StringIO()), redirect_stderr(told):
             try:
-                cli.main([*command.split(), str(self.out), *map(str, arguments)])
+                cli.main([*command.split(), str(dataset or self.out), *map(str, arguments)])
             except SystemExit as end:
                 return int(end.code or 0), told.getvalue()
         return 0, told.getvalue()
@@ -208,12 +227,8 @@ class Studio:
 
     def takes(self, pattern="*", dataset=None):
         """The take of each sample in these tars, oldest first."""
-        found = {}
-        for tar in sorted((dataset or self.dataset).glob(f"shards/{pattern}.base.tar")):
-            with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
-                videos = (each for each in members if each.name.endswith(".mp4"))
-                found |= {each.name[:16]: recognise(members.extractfile(each).read()) for each in videos}
-        return found
+        tars = sorted((dataset or self.dataset).glob(f"shards/{pattern}.base.tar"))
+        return {key: take for tar in tars for key, take in _read_tar(tar).items()}
 
     def trained(self, *columns, dataset=None):
         """The take, the prompt and the ``columns`` of each sample that training gets."""

@@ -38,6 +38,7 @@ MAY_BE_DELETED = {
     "lengths.npy",
     "sources.parquet",
     "catalogue",
+    "derivatives",
     *OF_KILLED_RUNS,
 }
 UNCHECKED = {"README.md", *OF_KILLED_RUNS} - {"dataset.next.json"}

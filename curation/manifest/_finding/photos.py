@@ -23,7 +23,7 @@ _UNCOMPRESSED, _MOST_UNCOMPRESSED = (".tif", ".tiff", ".bmp"), 250
 
 
 def add_photos(survey: Survey, contents: Contents) -> None:
-    """Make each photo a source. No file is opened."""
+    """Make each photo a source, or only count it if photos are not wanted. No file is opened."""
     places = contents.places
     datasets = tuple(f"{at}/" for at in places if f"{at}/{LEDGER_FOLDER}" in places and RECORD_NAME in places[at].names)
     for folder, place in places.items():
@@ -37,8 +37,14 @@ def add_photos(survey: Survey, contents: Contents) -> None:
         captioned = {_stem(name) for name in map(str.casefold, names) if name.endswith(".txt")}
         bare = [name for name in images if captioned.isdisjoint((name.casefold(), _stem(name).casefold()))]
         images.difference_update(_find_frames(survey, folder, bare))
+        photos = {
+            name for name in images if not (_OF_THUMBNAILS.search(place.prefix) or _is_thumbnail(name, names, videos))
+        }
+        if not survey.photos:
+            survey.unread_photos |= {folder: len(photos)} if photos else {}
+            continue
         for name in sorted(images):
-            if _OF_THUMBNAILS.search(place.prefix) or _is_thumbnail(name, names, videos):
+            if name not in photos:
                 contents.leave_out(f"{folder}/{name}", _THUMBNAIL)
             else:
                 place.sources[name] = place.prefix + name

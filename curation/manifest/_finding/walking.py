@@ -58,8 +58,7 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
             composites.add_playlists(survey, contents)
         if listing.frames_fps is not None:
             composites.add_frames(contents, listing.frames_fps, names_refused=not survey.photos)
-        if survey.photos:
-            photos.add_photos(survey, contents)
+        photos.add_photos(survey, contents)
         if listing.frames_fps is None:
             composites.note_frames(contents)
     unsuffixed = find_unsuffixed(survey, contents)

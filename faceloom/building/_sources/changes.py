@@ -6,9 +6,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.building._sources.contents import Contents
-from faceloom.building._sources.tables import Flags, among, flags, hash_originals, parse_sizes, strip_audio
+from faceloom.building._sources.tables import Flags, among, flags, hash_originals, parse_sizes
+from faceloom.curation._pipeline.contents import Contents
 from faceloom.shards._format.commits import is_newer_than_block
+from faceloom.shards._format.sources import strip_audio
 
 
 def find_changed(

@@ -9,7 +9,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.building._sources.contents import Contents
 from faceloom.building._sources.tables import (
     NAMES,
     Flags,
@@ -18,14 +17,15 @@ from faceloom.building._sources.tables import (
     hash_originals,
     look_up,
     parse_sizes,
-    strip_audio,
 )
+from faceloom.curation._pipeline.aliases import find_aliases
+from faceloom.curation._pipeline.contents import Contents
 from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.nulls import null_unless, null_where
 from faceloom.shards._format.receipts import KeptOut, file_key
-from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted
+from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted, strip_audio
 
 _EVIDENCE = (
     *(["stamp", "path"], ["stamp", "source_key"], ["checksum", *NAMES], ["checksum", "source_key"], ["checksum"]),
@@ -159,27 +159,32 @@ def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np
 def find_returned(
     listed: pa.Table, known: list[tuple[pa.Table, pa.Table]], taken_down: KeptOut, contents: Contents
 ) -> Flags:
-    """Which files have lost clips in a takedown under another name, which the receipts would not recognise.
+    """Which new or changed files have lost clips in a takedown under another name.
 
-    ``known`` has what each dataset has judged and seen. The last one has seen all takedowns.
+    ``known`` has what each dataset has judged and seen. The last one has seen all takedowns. It has the checksums that the
+    receipts of released versions lack.
     """
     lost = known[-1][1].filter(pc.field("taken_down").is_valid())
-    if not len(lost):
+    if not len(lost) and not taken_down:
         return np.zeros(len(listed), bool)
     checksums = strip_audio(pc.list_flatten(pc.split_pattern(lost["taken_down"], " ")))
-    found, is_new = flags(listed["whole"]) & ~among(listed["source"], lost["source"]), np.ones(len(listed), bool)
+    found, is_new = ~among(listed["source"], lost["source"]), np.ones(len(listed), bool)
     for tables in known:
         judged, seen = (look_up(table, listed["source"]) for table in tables)
         is_judged = flags(judged["source"].is_valid())
         was_spared = among(strip_audio(judged["checksum"]), checksums)
         found &= ~(is_judged & (was_spared | flags(pc.equal(listed["stamp"], seen["stamp"]))))
         is_new &= ~is_judged
-    asked = listed.filter(found)
+    aliases = found.copy()
+    aliases[found] = find_aliases(listed.filter(found), taken_down, contents)
+    asked = listed.filter(found := found & flags(listed["whole"]))
     same_bytes = among(_read_if_alike(asked, checksums, contents), checksums)
     same_stamp = among(asked["stamp"], lost["stamp"].filter(pc.equal(lost["taken_down"], "")))
     same_path = np.array([bool(path) and file_key(path) in taken_down.keys for path in asked["path"].to_pylist()], bool)
+    names = pc.binary_join_element_wise(*asked.select(NAMES).filter(same_path).columns, "/")
+    same_path[same_path.copy()] = ~np.any([taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0)
     found[found.copy()] = same_bytes | (is_new[found] & (same_stamp | same_path))
-    return found
+    return found | aliases
 
 
 def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:

@@ -13,7 +13,6 @@ import pyarrow.compute as pc
 from faceloom.building._footage import is_list
 from faceloom.building._request import Request
 from faceloom.building._sources.changes import find_changed
-from faceloom.building._sources.contents import Contents
 from faceloom.building._sources.renaming import find_returned, recognise, write_renamed
 from faceloom.building._sources.tables import (
     NAMES,
@@ -24,10 +23,11 @@ from faceloom.building._sources.tables import (
     look_up,
     read_judged,
     stamp_paths,
-    strip_audio,
 )
+from faceloom.curation._pipeline.contents import Contents
 from faceloom.curation._revisions import Numbers, find_failed, find_spoilt, hash_listed, plan_revision, read_revisions
 from faceloom.curation.manifest._stamps import MISSING
+from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.curation.manifest.ingest import _printable
@@ -36,8 +36,8 @@ from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.nulls import null_unless
-from faceloom.shards._format.receipts import KeptOut, kept_out
-from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources
+from faceloom.shards._format.receipts import KeptOut, kept_out, read_receipts
+from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources, strip_audio
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import DatasetRecord, _Revision
 
@@ -101,12 +101,14 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
     seen = _merge(now.filter(counts | is_judged), seen)
     missing = _find_missing(judged, seen, listed.filter(~is_missing))
-    seen = _mark_missing(seen, missing)
+    seen = _note_unread_photos(request, _mark_missing(seen, missing))
     again = "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
     lines += tell(listed.filter(changed & is_judged), again)
     lines += tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
     lines += tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
+    if taken_down:
+        lines += _tell_unsearched(dataset, listed.filter(changed | (flags(was["failed"]) & bool(failed))))
     for theirs, _ in known:
         omitted = ~among(theirs["source"], listed["source"].filter(~is_missing)) & ~among(
             theirs["source"], judged["source"]
@@ -227,6 +229,23 @@ def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.Table) -> pa.Tab
 
 def _mark_missing(seen: pa.Table, missing: pa.Table) -> pa.Table:
     return with_columns(seen, missing=flags(seen["missing"]) | among(seen["source"], missing["source"]))
+
+
+def _note_unread_photos(request: Request, seen: pa.Table) -> pa.Table:
+    """A takedown must say that it has not searched them."""
+    if request.stills is not None:
+        return seen.filter(seen["unread_photos"].is_null())
+    photos, footage = sum(current_survey().unread_photos.values()), _printable(str(request.footage.absolute()))
+    if not photos or is_list(request.footage):
+        return seen.filter(~flags(pc.equal(seen["unread_photos"], footage)))
+    return _merge(pa.Table.from_pylist([{"source": 0, "size": photos, "unread_photos": footage}], SCHEMA), seen)
+
+
+def _tell_unsearched(dataset: Path, again: pa.Table) -> Iterator[str]:
+    unsearched = KeptOut(frozenset(key for receipt in read_receipts(dataset) for key in receipt.unsearched))
+    names = pc.binary_join_element_wise(*again.select(NAMES).columns, "/")
+    what = "could not be searched when a person was taken down; look for them with `faceloom people`"
+    return tell(again.filter(unsearched.among("source", names)), what)
 
 
 def _lists_more(request: Request, listed: pa.Table, judged: pa.Table) -> bool:

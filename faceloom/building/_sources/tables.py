@@ -15,7 +15,7 @@ from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.replaced import list_replaced
-from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts
+from faceloom.shards._format.sources import PATHS, hash_sources, hash_texts, strip_audio
 from faceloom.shards._format.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import RECORD_NAME, _Revision
 
@@ -122,11 +122,6 @@ def hash_originals(rows: pa.Table | pa.RecordBatch) -> pa.Array:
     hashes, is_copy = np.zeros(len(rows), np.uint64), flags(rows["duplicate_of"].is_valid())
     hashes[is_copy] = hash_texts(rows["dataset"].filter(is_copy), rows["duplicate_of"].filter(is_copy))
     return pa.array(hashes, mask=~is_copy)
-
-
-def strip_audio(checksums: pa.ChunkedArray | pa.Array) -> pa.ChunkedArray:
-    """The checksums of the videos alone."""
-    return pc.list_element(pc.split_pattern(checksums, "+"), 0)
 
 
 def parse_sizes(checksums: pa.ChunkedArray) -> pa.ChunkedArray:

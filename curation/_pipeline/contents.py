@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from faceloom.curation._pipeline.fetch import FetchError, read_checksum
 from faceloom.curation.footage.video import VideoError
+from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.clips import Clip
 from faceloom.host._counting import counting
 from faceloom.runtime._tasks import map_tasks
@@ -21,8 +22,8 @@ _TASK_FILES, _CLUSTER_FILES = 16, 256
 class Contents:
     """Reads each file once. For many files, it calls ``join`` to get the help of a running cluster."""
 
-    def __init__(self, join: Callable[[], object]) -> None:
-        self._join, self._known = join, dict[_Files, str | None]()
+    def __init__(self, join: Callable[[], object] = lambda: None) -> None:
+        self._join, self._known = join, current_survey().checksums
 
     def read(self, sources: pa.Table) -> pa.Array:
         """The checksums of the files at ``path`` and ``audio_path``; null if they cannot be read."""

@@ -1,0 +1,1 @@
+"""Extends a takedown to what was made from its datasets."""

@@ -1,0 +1,117 @@
+"""Finds what was made from a dataset, and checks that it is still what the dataset has recorded."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from faceloom.building._derivatives.runs import RUN_RECORD, find_use
+from faceloom.building._request import Request
+from faceloom.curation.exports._record import RECORD, read_record
+from faceloom.errors import UserError
+from faceloom.shards._format.derivatives import (
+    DERIVATIVES_FOLDER,
+    Derivative,
+    Kind,
+    list_derivative_files,
+    read_derivative,
+    resolve,
+)
+from faceloom.shards._format.storage import file_names, read_bytes, remove_files
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+
+
+@dataclass(frozen=True)
+class Made:
+    """The ``entry`` of the dataset ``origin``, which is at ``path`` today unless there is a ``problem``."""
+
+    origin: Path
+    entry: Derivative
+    path: Path
+    problem: str = ""
+    is_gone: bool = False
+    is_ahead: bool = False
+    """Whether this export has blocks that ``origin``, an older backup, lacks. A takedown would remove all their clips."""
+
+    @property
+    def is_dataset(self) -> bool:
+        """Whether it has a ledger and derivatives of its own."""
+        return self.entry.kind in ("repack", "second cut")
+
+
+def find_made(root: Path, named: Sequence[Path] = ()) -> Iterator[Made]:
+    """What the dataset ``root`` has recorded. A repack or second cut that has moved may be one of the ``named`` datasets."""
+    for file in list_derivative_files(root):
+        try:
+            entry = read_derivative(file)
+        except (UserError, OSError) as error:  # which must not keep somebody in the dataset
+            yield Made(root, Derivative(kind="export", path=str(file)), file, str(error))
+            continue
+        yield locate(root, entry, named if entry.dataset_id else ())
+
+
+def locate(root: Path, entry: Derivative, others: Sequence[Path] = ()) -> Made:
+    """Look for ``entry`` in its places, and then in ``others``."""
+    record, place = DatasetRecord.load(root), root / DERIVATIVES_FOLDER / entry.name
+    try:
+        for place in (*entry.list_places(root), *(each for each in others if each != root)):
+            with suppress(FileNotFoundError, NotADirectoryError):
+                if _is_at(place, entry, root, record):
+                    is_ahead = entry.kind == "export" and bool(read_record(place)._find_stale(record))
+                    return Made(root, entry, place, is_ahead=is_ahead)
+    except (UserError, OSError, ValueError) as error:
+        return Made(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
+    remedy = f"name its new place, if any, and then run: faceloom verify {root} --forget {DERIVATIVES_FOLDER}"
+    return Made(root, entry, entry.list_places(root)[-1], f"it is no longer there; {remedy}", is_gone=True)
+
+
+def find_own_export(root: Path) -> Iterator[Made]:
+    """The export beside the dataset of a build, which needs no entry."""
+    built = Request(root, root.parent)
+    if root.name == built.dataset.name and find_kind(built.export) == "export":
+        made = locate(root, Derivative.at(root, "export", built.export))
+        problem = (
+            "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
+        )
+        yield Made(root, made.entry, built.export, problem) if made.is_gone else made
+
+
+def find_held_out(root: Path) -> Iterator[Path]:
+    """The held-out half of the repack ``root``."""
+    origin = DatasetRecord.load(root).config.get("repacked_from", {})
+    if origin.get("hold_out_people") is not None:
+        half = resolve(root).with_name(f"{resolve(root).name}-held-out")
+        if RECORD_NAME in file_names(half) and DatasetRecord.load(half).config.get("repacked_from") == origin:
+            yield half
+
+
+def find_kind(folder: Path) -> Kind | None:
+    """Whether ``folder`` is an export or a run; None for a dataset, and for anything else."""
+    with suppress(OSError):  # whoever opens it says what is wrong
+        if RECORD_NAME not in (names := file_names(folder)):
+            return "export" if RECORD in names else "run" if RUN_RECORD in names else None
+    return None
+
+
+def forget_gone(root: Path) -> list[str]:
+    """Delete the entries that are damaged, or whose derivative is no longer there. Returns what they were of."""
+    gone = {}
+    for file in list_derivative_files(root):
+        try:
+            entry = read_derivative(file)
+        except UserError:
+            gone[file] = str(file)
+            continue
+        if locate(root, entry).is_gone:
+            gone[file] = entry.path
+    remove_files(list(gone))
+    return list(gone.values())
+
+
+def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) -> bool:
+    if entry.kind == "export":
+        return read_record(place)._is_of(record)
+    if entry.kind == "run":
+        return find_use(place, root, record) is not None
+    read_bytes(place / RECORD_NAME)  # tells a missing dataset from one that cannot be read
+    return entry.dataset_id in (None, DatasetRecord.load(place)._id)

@@ -1,0 +1,77 @@
+"""Which datasets, exports and runs a takedown reaches, and which it leaves."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from faceloom.building._derivatives.finding import Made, find_held_out, find_kind, find_made, find_own_export, locate
+from faceloom.errors import UserError
+from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER, Derivative, register, resolve
+from faceloom.shards._format.storage import remove_files
+
+_AHEAD = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
+
+
+class Reach:
+    """The ``named`` folders with their held-out halves and own exports; ``everywhere`` adds all that was made from them.
+
+    Raises :class:`UserError` if a named dataset cannot be read, or if an export or run is named without its dataset.
+    """
+
+    def __init__(self, named: Sequence[Path], *, everywhere: bool) -> None:
+        kinds = {folder: find_kind(folder) for folder in named}
+        self.datasets = [folder for folder in named if kinds[folder] is None]
+        """The datasets to search, the named ones first."""
+        self.made: list[Made] = []
+        """All derivatives, and theirs in turn, reached or not."""
+        self._everywhere, self._places = everywhere, set(map(resolve, named))
+        self._news: list[tuple[Made, Made | None]] = []
+        self._walk()
+        for folder, kind in kinds.items():
+            if kind is not None:
+                self._add_named(folder, [locate(root, Derivative.at(root, kind, folder)) for root in self.datasets])
+
+    def has(self, made: Made) -> bool:
+        """Whether the takedown cleans ``made``."""
+        is_searched = made.is_dataset or made.origin in self.datasets
+        return not made.problem and is_searched and (self._everywhere or resolve(made.path) in self._places)
+
+    def remember(self) -> None:
+        """Record the new places of what the user has named."""
+        for made, before in self._news:
+            register(made.origin, made.entry)
+            if before is not None and before.entry.name != made.entry.name:
+                remove_files([made.origin / DERIVATIVES_FOLDER / before.entry.name])
+
+    def _walk(self) -> None:
+        halves = [half for root in self.datasets for half in find_held_out(root) if half not in self._places]
+        self.datasets += halves
+        self._places.update(halves)
+        named, waiting, seen = list(self.datasets), list(self.datasets), set(map(resolve, self.datasets))
+        while waiting:
+            own = list(find_own_export(root := waiting.pop(0)))
+            self._places.update(resolve(made.path) for made in own if root in self.datasets)
+            for made in (*own, *find_made(root, named)):
+                is_spared = made.is_ahead and resolve(made.path) not in self._places
+                self.made.append(replace(made, problem=_AHEAD.format(root)) if is_spared else made)
+                if not made.is_dataset or made.problem:
+                    continue
+                if resolve(made.path) not in made.entry.list_places(root):
+                    moved = Derivative.at(root, made.entry.kind, made.path, made.entry.dataset_id)
+                    self._news.append((replace(made, entry=moved), made))
+                if resolve(made.path) not in seen:
+                    seen.add(resolve(made.path))
+                    waiting.append(made.path)
+                    self.datasets += [made.path] if self._everywhere else []
+
+    def _add_named(self, folder: Path, tried: Sequence[Made]) -> None:
+        if not (found := [made for made in tried if not made.problem]):
+            problems = (made.problem for made in tried if not made.is_gone)
+            raise UserError(f"{folder}: {next(problems, 'name the dataset that it was made from, too')}")
+        known = {made.origin for made in self.made if not made.problem and resolve(made.path) == resolve(folder)}
+        if found[0].entry.kind == "export":  # it follows one dataset, though a backup has the same id
+            found = [] if known.intersection(self.datasets) else [min(found, key=lambda made: made.is_ahead)]
+        for made in found:
+            if made.origin not in known:
+                self.made.append(made)
+                self._news.append((made, None))

@@ -1,0 +1,141 @@
+"""A whole takedown: from the datasets, from what was made of them, and the verdict in the receipts."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from faceloom.building._derivatives.finding import Made
+from faceloom.building._derivatives.reach import Reach
+from faceloom.building._derivatives.runs import Use, find_use, list_videos
+from faceloom.building._takedown import Beside
+from faceloom.curation.exports._record import read_record
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.shards._format.derivatives import resolve
+from faceloom.shards._format.receipts import RECEIPTS_FOLDER, Receipt, kept_out, read_receipts
+from faceloom.shards._format.storage import remove_files
+from faceloom.shards._removing.takedown import Request, find, take_down
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._archives.index import remove_indexes
+
+
+class Takedown:
+    """The plan for ``request``. Only :meth:`carry_out` writes. Everything here raises :class:`UserError`."""
+
+    def __init__(self, reach: Reach, named: Sequence[Path], request: Request) -> None:
+        self._reach, self._request = reach, request
+        self.outputs = self._list_outputs()
+        """What follows each dataset: the files of its build, and its other exports."""
+        self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
+        self._found = {each.root: each for each in self.findings.found}
+        self.runs = [made for made in reach.made if made.entry.kind == "run" and self._had_samples(made)]
+        """The training runs that had any of the samples."""
+        self.videos = [file for made in filter(reach.has, self.runs) for file in self._list_videos(made)]
+        """Their validation videos that go."""
+        reached = {resolve(made.path) for made in filter(reach.has, reach.made) if made.entry.kind == "export"}
+        left = (made for made in reach.made if not reach.has(made) and resolve(made.path) not in reached)
+        self.left = list({resolve(made.path): made for made in left if self._may_hold(made)}.values())
+        """The derivatives that are not reached, and may hold the footage."""
+
+    def count_left(self) -> dict[str, int]:
+        """What keeps the takedown from being complete, as in the receipt."""
+        counts = {
+            "derivatives": len(self.left),
+            "unsearched": sum(len(gap.sources) or 1 for each in self.findings.found for gap in each._gaps),
+            "doubtful": len({doubt.track.name for each in self.findings.found for doubt in each.doubts}),
+        }
+        return {name: count for name, count in counts.items() if count}
+
+    def carry_out(self, reason: str) -> tuple[dict[Path, str], list[str]]:
+        """Returns the new or changed receipt of each dataset, and a line for each other change. The datasets are reserved."""
+        found = tuple(
+            replace(each, _runs=tuple(made.entry.name for made in self.runs if made.origin == each.root))
+            for each in self.findings.found
+        )
+        with ExitStack() as held:
+            for outputs in self.outputs:
+                held.enter_context(outputs.reserved())
+            self._reach.remember()
+            receipts = take_down(replace(self.findings, found=found), reason)
+            lines = [line for each in self.outputs for line in each.clear(changed=self._found[each.dataset].changes)]
+        try:
+            for file in self.videos:
+                remove_files([file])
+        except OSError as error:
+            raise UserError(f"cannot delete a validation video ({error}); fix that, then run this again") from None
+        lines += [f"deleted {counted(len(self.videos), 'validation video')}"] if self.videos else []
+        _remove_indexes()
+        return dict(self._settle_receipts()) | receipts, lines
+
+    def _list_outputs(self) -> list[Beside]:
+        outputs = [Beside.of(root) for root in self._reach.datasets]
+        for made in sorted(filter(self._reach.has, self._reach.made), key=lambda made: made.is_ahead):
+            taken = (resolve(each.export) for each in outputs if each.export is not None)
+            if made.entry.kind == "export" and resolve(made.path) not in taken:
+                outputs.append(Beside(made.origin, export=made.path))
+        return outputs
+
+    def _settle_receipts(self) -> Iterator[tuple[Path, str]]:
+        left = self.count_left()
+        for root in self._found:
+            for receipt in self._list_receipts(root):
+                settled = receipt.model_copy(update={"complete": not left, "left": left})
+                # Without a request, what is left may belong to any of them.
+                is_own = receipt.request == self._request.digest
+                if receipt.complete is not None and settled != receipt and (is_own or not left):
+                    settled.write(root / RECEIPTS_FOLDER / receipt.name)
+                    yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
+
+    def _list_receipts(self, root: Path) -> list[Receipt]:
+        return [each for each in read_receipts(root) if not self._request or each.request == self._request.digest]
+
+    def _may_hold(self, made: Made) -> bool:
+        found = self._found.get(made.origin)
+        if made.entry.kind == "run":
+            if found is None:
+                return not self._is_clean(made.origin)
+            return made in self.runs and bool(made.problem or self._list_videos(made))
+        if made.problem:
+            return True
+        if made.is_dataset:
+            return not self._is_clean(made.path)
+        if not self._is_clean(made.origin) if found is None else found.changes:
+            return True
+        record = read_record(made.path)
+        is_current = record.dataset == DatasetRecord.load(made.origin).checksum
+        return not is_current and record.takedowns < len(read_receipts(made.origin))
+
+    def _is_clean(self, root: Path) -> bool:
+        """Whether a dataset that is not searched has had this takedown."""
+        try:
+            has_same = bool(self._request and self._list_receipts(root))
+            is_new = any(each.changes for each in self.findings.found)
+            return (has_same and not is_new) or self.findings.keys <= kept_out(root).keys
+        except UserError:
+            return False
+
+    def _had_samples(self, run: Made) -> bool:
+        if any(run.entry.name in receipt.runs for receipt in self.findings.done):
+            return True
+        if run.origin not in self._found:
+            return False
+        return self._find_use(run).has_any(self._found[run.origin].rows, run.entry.blocks) or bool(
+            self.findings.done and self._list_videos(run)  # it was not known at the time
+        )
+
+    def _list_videos(self, run: Made) -> list[Path]:
+        if run.problem or not self._find_use(run).validates:
+            return []
+        return list_videos(run.path, run.origin, self._found[run.origin].rows)
+
+    def _find_use(self, run: Made) -> Use:
+        return (None if run.problem else find_use(run.path, run.origin, DatasetRecord.load(run.origin))) or Use()
+
+
+def _remove_indexes() -> None:
+    """All of them: they hold names and content, also of an archive's earlier versions and of archives with captions."""
+    try:
+        remove_indexes()
+    except OSError as error:
+        raise UserError(f"cannot delete the indexes of archives ({error}); fix that, then run this again") from None

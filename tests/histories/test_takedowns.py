@@ -1,0 +1,215 @@
+"""A takedown knows footage by its content, reaches what was made from it, and says what it has missed."""
+
+import json
+import shutil
+import zipfile
+
+import pytest
+from PIL import Image
+
+from faceloom.curation.additions import additions
+from faceloom.curation.demo_man import man
+from faceloom.curation.manifest.clips import Clip, open_manifest, record_batches, write_batches
+from faceloom.shards._format.receipts import read_receipts, write_receipt
+from tests.histories.studio import Studio, film, takes_below
+
+
+def take_down(studio, *arguments):
+    code, told = studio.run("takedown", *arguments)
+    assert code == 0, told
+    return told
+
+
+def read_verdicts(studio):
+    receipts = (json.loads(path.read_text()) for path in studio.dataset.glob("takedowns/*.json"))
+    return [(each.get("complete"), each.get("left", {})) for each in receipts]
+
+
+def forget_content(studio):
+    """Make the receipts what a released version wrote."""
+    for receipt in read_receipts(studio.dataset):
+        keys = tuple(key for key in receipt.keys if not key.startswith(("content", "size")))
+        write_receipt(studio.dataset, receipt.model_copy(update={"keys": keys, "complete": None}))
+
+
+@pytest.fixture
+def built(studio):
+    studio.put("a", 0, 1)
+    studio.put("b", 2, 3)
+    studio.build()
+    return studio
+
+
+@pytest.fixture
+def other(tmp_path):
+    (tmp_path / "other").mkdir()
+    other = Studio(tmp_path / "other")
+    other.put("c", 4, 5)
+    return other
+
+
+@pytest.mark.parametrize("shape", ["renamed", "span", "archive", "released"])
+def test_copied_receipts_stop_the_same_file(built, other, shape):
+    take_down(built, "--source", "a.mp4")
+    if shape == "archive":
+        with zipfile.ZipFile(other.footage / "all.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+            archive.writestr("x.mp4", film(0, 1))
+    else:
+        other.put("x", 0, 1)
+    if shape == "span":
+        other.write_list("path,id,start,end", "x.mp4,one,0,5", "c.mp4,two,,")
+    if shape == "released":
+        forget_content(built)
+        other.write_list("path", f"{built.footage}/a.mp4", "c.mp4", name="more.csv")
+    shutil.copytree(built.dataset / "takedowns", other.dataset / "takedowns")
+
+    other.build()
+
+    assert other.stored() == {4, 5}
+
+
+def test_they_stop_it_in_any_manifest(built, other, tmp_path):
+    take_down(built, "--source", "a.mp4")
+    shutil.copytree(built.dataset / "takedowns", other.dataset / "takedowns")
+    other.put("x", 0, 1)
+    (other.footage / "y.mp4").write_bytes(film(0, 1)[:-1] + b"?")  # the same size
+    clips = [Clip("set", name, str(other.footage / f"{name}.mp4")) for name in "cxy"]
+    write_batches(record_batches(clips), tmp_path / "clips.parquet")
+
+    added = additions(open_manifest(tmp_path / "clips.parquet"), None, other.dataset, None)
+
+    assert ([clip.source_key for clip in next(added.blocks(9))], added.refused) == (["c", "y"], 1)
+
+
+@pytest.mark.parametrize("when", ["together", "later", "released"])
+def test_another_dataset_loses_the_file_under_its_own_name(built, other, when):
+    other.put("x", 0, 1)
+    other.build()
+
+    take_down(built, *[other.out] * (when == "together"), "--source", "a.mp4")
+    if when == "released":
+        forget_content(built)
+    if when != "together":
+        take_down(built, other.out)
+
+    assert (built.stored(), other.stored()) == ({2, 3}, {4, 5})
+
+
+def test_a_part_of_a_file_is_not_guessed_under_another_name(studio, other):
+    studio.put("a", 0, 1)
+    studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2", "a.mp4,ben,4.2,8.4")
+    studio.build()
+    other.put("x", 0, 1)
+    other.build()
+
+    told = take_down(studio, other.out, "--person", "anna")
+
+    assert "a part of x.mp4 was taken down under another name" in told
+    assert "is incomplete" in told
+    assert (studio.stored(), other.stored()) == ({1}, {0, 1, 4, 5})
+
+
+def test_one_option_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp_path):
+    made = tmp_path / "made"
+    made.mkdir()
+    built.run("shards repack", "--out", made / "training", "--hold-out-people", 0.5)
+    built.export_to(made / "clips")
+    built.build(out=made / "again", reuse=built.out)
+    built.run("shards repack", "--out", made / "of again", dataset=made / "again")
+    names = ["again/dataset", "again/export", "clips", "of again", "training", "training-held-out"]
+
+    told = take_down(built, "--source", "a.mp4")
+
+    assert [name for name in names if f"  {made / name}: " not in told] == []
+    assert (takes_below(made), read_verdicts(built)) == ({0, 1, 2, 3}, [(False, {"derivatives": 6})])
+
+    (moved := tmp_path / "moved").mkdir()
+    built.out, made = built.out.rename(moved / "out"), made.rename(moved / "made")
+    take_down(built, "--source", "a.mp4", "--everywhere")
+
+    assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
+    assert takes_below(made / "clips") == takes_below(made / "of again") == {2, 3}
+    assert "nothing to do" in take_down(built, "--source", "a.mp4")
+
+
+def test_a_named_repack_takes_its_held_out_half_along(built, tmp_path):
+    built.run("shards repack", "--out", tmp_path / "training", "--hold-out-people", 0.5)
+    source = "a.mp4" if 0 in takes_below(tmp_path / "training-held-out") else "b.mp4"
+
+    take_down(built, tmp_path / "training", "--source", source)
+
+    assert takes_below(tmp_path / "training-held-out") == set()
+
+
+def test_what_has_taken_the_place_of_a_derivative_is_left_alone(built, other, tmp_path):
+    other.put("a", 6, 7)
+    other.build()
+    for studio in (built, other):
+        (tmp_path / "made").mkdir()
+        studio.run("shards repack", "--out", tmp_path / "made/packed")
+        studio.export_to(tmp_path / "made/clips")
+        if studio is built:
+            (tmp_path / "made").rename(moved := tmp_path / "moved")
+
+    assert take_down(built, "--source", "a.mp4", "--everywhere").count("it is no longer there") == 2
+    assert "name the dataset that it was made from" in built.run("takedown", tmp_path / "made/clips")[1]
+    assert takes_below(tmp_path / "made/clips") == takes_below(tmp_path / "made/packed") == {4, 5, 6, 7}
+
+    assert take_down(built, moved / "packed", moved / "clips").count("it is no longer there") == 1
+    built.run("verify", "--forget", "derivatives")
+    take_down(built)
+    assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
+    assert "2 unreached folders" in take_down(built, "--source", "b.mp4", "--plan")
+
+
+def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_path):
+    built.export_to(clips := tmp_path / "clips")
+    backup = shutil.copytree(built.dataset, tmp_path / "backup")
+    built.put("c", 4, 5)
+    built.build()
+    built.export_to(clips)
+
+    assert "does not know" in built.run("takedown", "--source", "a.mp4", "--everywhere", dataset=backup)[1]
+    assert "is complete" in built.run("takedown", built.out, "--everywhere", dataset=backup)[1]
+    assert takes_below(clips) == {2, 3, 4, 5}
+
+
+def test_a_restored_dataset_still_cleans_its_own_export(built, tmp_path):
+    backup = shutil.copytree(built.dataset, tmp_path / "backup")
+    built.put("c", 4, 5)
+    built.build()
+    shutil.rmtree(built.dataset)
+    backup.rename(built.dataset)
+
+    take_down(built, "--source", "a.mp4")
+
+    assert built.stored() == {2, 3}
+
+
+def test_a_dataset_that_cannot_be_written_is_still_repacked_and_exported(built, tmp_path):
+    (built.dataset / "derivatives").touch()  # unlike permissions, this also stops root
+
+    code, told = built.run("shards repack", "--out", tmp_path / "packed")
+    built.export_to(tmp_path / "clips")
+
+    assert (code, "a takedown finds it only if you name it" in " ".join(told.split())) == (0, True)
+    assert takes_below(tmp_path / "packed") == takes_below(tmp_path / "clips") == {0, 1, 2, 3}
+
+
+def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, capsys):
+    (built.footage / "broken.mp4").write_bytes(film(4, 5)[:5000])
+    Image.fromarray(man()[0][0]).save(built.footage / "portrait.jpg")
+    built.build()
+    person = built.trained("person")[0][2]
+
+    told = take_down(built, "--person", person)
+
+    assert "not searched for in the failed clips of broken.mp4" in told
+    assert f"not searched for in 1 photo in {built.footage}" in told
+    assert read_verdicts(built) == [(False, {"unsearched": 2})]
+
+    built.put("broken", 4, 5)
+    built.build(quiet=False)
+    assert "broken.mp4: could not be searched when a person" in " ".join("".join(capsys.readouterr()).split())
+    assert "broken.mp4 could not be searched when" in take_down(built, "--person", person)
+    assert read_verdicts(built) == [(False, {"unsearched": 2})]
