@@ -27,7 +27,8 @@ _VOICE = "the person's voice and words, if the samples that stay in these source
 _NOT_REACHED = (
     "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
     "other audit pages and contact sheets",
-    "backups and other copies, other builds of the same footage, and the caches of trainers and Hugging Face datasets",
+    "backups, copies and independent builds of the same footage that were not named",
+    "the caches of stopped readers, other trainers and Hugging Face datasets",
     "exports, repacks, second cuts and runs that were made by an older version, or without write access to the dataset",
     "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
 )

@@ -23,7 +23,7 @@ from faceloom.shards._removing.lanes import Lane
 from faceloom.shards._removing.rows import add_stored_checksums, are_kept, equal, qualify, sharing
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards.relations import SCHEMA as RELATIONS
-from faceloom.shards.relations import related
+from faceloom.shards.relations import clip_of, related
 from faceloom.storage._archives.names import split_member
 
 _RECOGNISED, _REPLACED = "recognised", "replaced"
@@ -106,6 +106,12 @@ class Choice:
                 missing.append(f"a sample of the clip {name!r}")
         return missing
 
+    def add_relabelled(self, derived: Collection[int]) -> None:
+        """Choose the same clips in the ``derived`` datasets, which may have been made before a label was corrected."""
+        is_derived = np.isin(self._ledger["root"].to_numpy(), list(derived))
+        for why in ("person", "may show the person", "licence") if derived else ():
+            self._add(sharing(clip_of(self._ledger), (self.why == why) & ~is_derived) & is_derived, why)
+
     def add_duplicates(self) -> None:
         """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
         unnamed = pc.is_null(pc.coalesce(qualify(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
@@ -151,7 +157,8 @@ class Choice:
         found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
         # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
         alone = self._single_tracks()
-        found |= {key_of("track", track) for track in self._ledger["track"].filter(pa.array(alone)).to_pylist()}
+        tracks = self._ledger["track"].filter(pa.array(alone & ~(whole & self._taken_before)))
+        found |= {key_of("track", track) for track in tracks.to_pylist()}
         closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
         # Another build of the footage has other ids for these rows.
         closed |= gone & ~whole & self._ledger["revision"].is_valid().to_numpy()

@@ -142,6 +142,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
             f'{roots[0]} "{query}"{ids}'
         )
+    chosen.add_relabelled([at for at, root in enumerate(roots) if records[at].repacked or root in _derived])
     chosen.add_duplicates()
     chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
     for root in roots:

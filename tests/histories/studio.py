@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import av
 import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 import ray
 
 import faceloom
@@ -71,9 +72,27 @@ def recognise(video):
     return round((np.median(middle[44:52, 2:8]) - 40) / 20)
 
 
-def takes_below(folder):
+def read_texts(folder):
+    """All that the files hold, apart from the numbers in tables."""
+    plain = (file.read_bytes().decode("latin-1") for file in files_below(folder) if file.suffix != ".parquet")
+    columns = (column for table in _read_tables(folder) for column in table.columns if "string" in str(column.type))
+    return " ".join([*plain, *(str(column.to_pylist()) for column in columns)])
+
+
+def find_embedded(folder):
+    """For each embedding in any table, whether it is the stranger's."""
+    columns = (table["embedding"] for table in _read_tables(folder) if "embedding" in table.column_names)
+    return {bool(each.max() <= 0) for column in columns for each in column.drop_null().to_numpy() if len(each)}
+
+
+def _read_tables(folder):
+    files = (file for file in files_below(folder) if file.suffix == ".parquet")
+    return (pq.ParquetFile(pa.BufferReader(file.read_bytes())).read() for file in files)
+
+
+def takes_below(folder, suffix=""):
     """The takes in all tars, videos and stills."""
-    files = files_below(folder)
+    files = [file for file in files_below(folder) if file.name.endswith(suffix)]
     loose = (recognise(file.read_bytes()) for file in files if file.suffix in (".mp4", ".jpg"))
     return {*loose, *(take for file in files if file.suffix == ".tar" for take in _read_tar(file).values())}
 

@@ -4,6 +4,7 @@
 Add ``--timeout 0``, and ``-m slow`` for S3.
 """
 
+import json
 import os
 import re
 import shutil
@@ -24,7 +25,7 @@ import faceloom
 from faceloom.errors import UserError
 from faceloom.shards._format import storage
 from faceloom.storage.location import location
-from tests.histories.studio import OF_STRANGER, TAKES, Studio, work_here
+from tests.histories.studio import OF_STRANGER, TAKES, Studio, find_embedded, read_texts, takes_below, work_here
 
 STEPS, TEXTS = 15, ["He smiles.", "He frowns.", None]
 
@@ -48,6 +49,10 @@ class Video:
     restored: bool = False
     has_row: bool = True
 
+    @property
+    def is_stranger(self):
+        return self.takes[0] in OF_STRANGER
+
 
 @dataclass
 class Model:
@@ -59,6 +64,10 @@ class Model:
     texts: dict[int, str] = field(default_factory=dict)
     unchosen: set[int] = field(default_factory=set)
     erased: set[int] = field(default_factory=set)
+    barred: list[list[int]] = field(default_factory=list)
+    """The takes of each file that was taken down."""
+    made: list[str] = field(default_factory=list)
+    """The folders with what was made from the dataset."""
 
     def list_labels(self):
         labels = {take: (each.text, each.licence) for each in self.videos if each.listed for take in each.takes}
@@ -107,6 +116,7 @@ class History(RuleBasedStateMachine):
         whole = all(each in present and not each.restored for each in videos) and videos
         # A repair omits replaced samples, and the export may hold the neighbour of a cut as one.
         irreplaceable = any(each.restored or (each.takes[0] in self.model.cut and not each.exists) for each in videos)
+        plain = videos == unique and not any(each.former for each in videos)
         subjects = {
             self.add: self.unused,
             self.reuse_name: self.unused and [*(names.keys() - {each.names[-1] for each in videos if each.exists})],
@@ -125,7 +135,12 @@ class History(RuleBasedStateMachine):
             self.cut_stills: whole,
             self.build_anew: whole,
             self.repack: self.model.list_samples() and videos,
+            self.hold_out: len({each[0] in OF_STRANGER for each in self.model.list_samples()}) > 1 and videos,
+            self.export_elsewhere: self.model.list_samples() and whole,
+            self.cut_again: whole,
             self.take_down: present[1:] and unique,
+            self.take_down_person: len({each.is_stranger for each in present}) > 1 and plain and present,
+            self.bring_back: self.model.barred,
             self.damage: videos == listed and not irreplaceable and videos,
             self.back_up: not self.backup and whole,
             self.restore_backup: self.backup and videos,
@@ -208,7 +223,7 @@ class History(RuleBasedStateMachine):
 
     def choose_person(self, video):
         if samples := [each for each in self.studio.trained("person") if each[0] in video.takes]:
-            self.model.unchosen = {*TAKES} - OF_STRANGER if video.takes[0] in OF_STRANGER else OF_STRANGER
+            self.model.unchosen = {*TAKES} - OF_STRANGER if video.is_stranger else OF_STRANGER
             self.build(person=[samples[0][2]])
             self.model.unchosen = set()
             self.build(person=["all"])
@@ -219,19 +234,55 @@ class History(RuleBasedStateMachine):
 
     def build_anew(self, _):
         old, self.studio.out = self.studio.out, self.base / f"out{len(self.told)}"
-        self.edits, self.backup = "", None
+        self.edits, self.backup, self.model.made = "", None, []
         self.lose_former(self.model.videos)
         self.build(reuse=old)
 
     def repack(self, _):
-        self.succeed("shards repack", "--scope", "training", "--out", out := self.folder / f"packed{len(self.told)}")
+        self.succeed("shards repack", "--scope", "training", "--out", out := self.make_room())
         assert self.studio.trained("licence", dataset=out) == self.model.list_samples()
 
+    def hold_out(self, _):
+        self.succeed("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", out := self.make_room())
+        sides = [takes_below(each) for each in (out, out.with_name("it-held-out"))]
+        assert sorted([*sides[0], *sides[1]]) == [each[0] for each in self.model.list_samples()]
+        assert {take in OF_STRANGER for take in sides[0]}.isdisjoint(take in OF_STRANGER for take in sides[1])
+
+    def export_elsewhere(self, _):
+        self.studio.export_to(out := self.make_room())
+        assert takes_below(out / "videos") == {each[0] for each in self.model.list_samples()}
+
+    def cut_again(self, _):
+        self.studio.build(out=(out := self.make_room()), reuse=self.studio.out)
+        assert self.studio.trained("licence", dataset=out / "dataset") == self.model.list_samples()
+
     def take_down(self, video):
-        key, self.backup = self.find_key(video), None
-        self.model.videos.remove(video)
-        self.model.erased |= {*video.takes, *video.former}
-        self.carry_out(lambda: self.succeed("takedown", "--source", key, "--reason", "asked"))
+        self.erase([video], "--source", self.find_key(video))
+
+    def take_down_person(self, video):
+        person = self.find_key(video, "person")
+        self.erase([each for each in self.model.videos if each.is_stranger == video.is_stranger], "--person", person)
+        assert not any(person in read_texts(folder) for folder in self.list_folders())
+        assert not any(video.is_stranger in find_embedded(folder) for folder in self.list_folders())
+
+    def erase(self, videos, *request):
+        self.model.videos, self.backup = [each for each in self.model.videos if each not in videos], None
+        self.model.erased |= {take for each in videos for take in (*each.takes, *each.former)}
+        self.model.barred += [each.takes for each in videos]
+        others = {take for each in self.model.videos for take in each.takes if take not in each.former}
+        before = {folder: takes_below(folder, ".tar") & others for folder in self.list_folders()}
+        if self.random.random() < 0.3:
+            self.carry_out(lambda: self.succeed("takedown", *request))
+        self.carry_out(lambda: self.succeed("takedown", *request, "--everywhere"))
+        assert all(json.loads(each.read_bytes())["complete"] for each in self.studio.dataset.glob("takedowns/*.json"))
+        names = "|".join(name for each in videos for name in each.names)
+        for folder, takes in before.items():
+            assert takes <= takes_below(folder) <= {*TAKES} - self.model.erased
+            assert not re.search(rf"\b({names})\.mp4", read_texts(folder)), folder
+
+    def bring_back(self, takes):
+        self.studio.put(f"back{len(self.told)}", *takes)
+        self.build()
 
     def damage(self, video):
         newest = {take: key for key, take in self.studio.takes().items()}
@@ -270,6 +321,14 @@ class History(RuleBasedStateMachine):
         self.lose_former(self.model.videos)
         self.build()
 
+    def make_room(self):
+        self.model.made.append(name := f"made{len(self.told)}")
+        storage.make_folder(self.base / name)
+        return self.base / name / "it"
+
+    def list_folders(self):
+        return [self.studio.out, *(self.base / name for name in self.model.made)]
+
     def lose_former(self, videos):
         for each in videos:
             each.restorable = False
@@ -279,10 +338,10 @@ class History(RuleBasedStateMachine):
         self.model.videos.append(Video([first, first + 1], [name or str(first)]))
         self.studio.put(name or first, first, first + 1)
 
-    def find_key(self, video):
+    def find_key(self, video, column="source_key"):
         takes = self.studio.takes()
-        rows = faceloom.open(self.studio.out).samples(["clip_id", "source_key"], scope="stored").to_pylist()
-        return next(row["source_key"] for row in rows if takes[row["clip_id"]] == video.takes[0])
+        rows = faceloom.open(self.studio.out).samples(["clip_id", column], scope="stored").to_pylist()
+        return next(row[column] for row in rows if takes[row["clip_id"]] == video.takes[0])
 
     def review(self, *decision):
         self.studio.decide(*decision)
@@ -296,7 +355,9 @@ class History(RuleBasedStateMachine):
         if self.by_list:
             rows = (each for each in self.model.videos if each.listed and each.has_row)
             self.studio.write_list(
-                "path,caption,licence", *(f"{row.names[-1]}.mp4,{row.text or ''},{row.licence}" for row in rows)
+                "path,caption,licence",
+                *(f"{file.name},," for file in self.studio.footage.glob("back*")),
+                *(f"{row.names[-1]}.mp4,{row.text or ''},{row.licence}" for row in rows),
             )
         self.carry_out(lambda: self.studio.build(**options))
 

@@ -141,6 +141,20 @@ def test_a_named_repack_takes_its_held_out_half_along(built, tmp_path):
     assert takes_below(tmp_path / "training-held-out") == set()
 
 
+@pytest.mark.parametrize("label", ["person", "licence"])
+def test_a_repack_loses_the_clips_whose_label_was_corrected_since(studio, tmp_path, label):
+    studio.put("a", 0, 1)
+    studio.put("b", 2, 3)
+    for name in ("wrong", "right"):
+        studio.write_list(f"path,{label}", f"a.mp4,{name}", "b.mp4,other")
+        studio.build()
+        studio.run("shards repack", "--out", tmp_path / name)
+
+    take_down(studio, f"--{label}", "right", "--everywhere")
+
+    assert takes_below(tmp_path / "wrong") == {2, 3}
+
+
 def test_what_has_taken_the_place_of_a_derivative_is_left_alone(built, other, tmp_path):
     other.put("a", 6, 7)
     other.build()
