@@ -18,7 +18,7 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -92,6 +92,15 @@ class ShardCache:
     def discard(self, sha256: str) -> None:
         """Remove a damaged copy. Processes that have it open continue to read the damaged one."""
         (self.folder / sha256).unlink(missing_ok=True)
+
+    def _erase(self, digests: Collection[str]) -> None:
+        """Remove all that is kept of the files with these ``digests``. A download that is under way is left to its owner."""
+        with contextlib.suppress(FileNotFoundError):
+            for path in [path for path in self.folder.iterdir() if path.stem in digests and _is_ours(path)]:
+                if path.suffix == _PART:
+                    _evict(path)
+                else:
+                    path.unlink(missing_ok=True)
 
     def _read_kept(self, sha256: str, start: int, nbytes: int) -> bytes:
         """What :meth:`_keep` has written there. Anything else is zeros or missing, so the caller must check it."""

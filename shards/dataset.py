@@ -1,5 +1,6 @@
 """A dataset folder: the names of its files, and ``dataset.json``, the record that lists and identifies them."""
 
+import hashlib
 from collections.abc import Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -139,6 +140,32 @@ class _Change(Record):
     replaced: int
 
 
+class _Rewritten(Record):
+    """One layer of a part that a takedown wrote again. ``ledger`` is the sha256 that its fragment had."""
+
+    part: int
+    layer: str
+    ledger: Sha256
+    tars: tuple[LayerFile, ...] = ()
+    """The old tar and the new one, if it lost samples."""
+    rows: Mapping[str, int] = Field({})
+    """Where these were in the old tar, by the hashes of their ids."""
+
+
+class _Takedown(Record):
+    """What begun readers need to go on after a takedown. ``base`` is the checksum that the dataset had before it."""
+
+    base: str
+    rewritten: tuple[_Rewritten, ...]
+    doubtful: tuple[str, ...]
+    """The hashes of the samples that stay, but may show the person."""
+
+    @staticmethod
+    def hash_id(clip: str) -> str:
+        """Stands for a clip id, which must not stay in the dataset."""
+        return hashlib.blake2b(clip.encode(), digest_size=8, person=b"removed").hexdigest()
+
+
 class DatasetRecord(SealedRecord):
     """``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
 
@@ -158,7 +185,9 @@ class DatasetRecord(SealedRecord):
     continues: tuple[str, ...] = Field((), exclude_if=lambda continues: not continues)
     """The checksums that the dataset had before clips were added to it or taken down. What was made of its parts is valid."""
     grown_from: Mapping[str, int] = Field({}, exclude_if=lambda grown_from: not grown_from)
-    """For each of ``continues`` whose blocks are all unchanged, their number. A training run that began then reads these."""
+    """For each of ``continues`` whose blocks only ``removals`` have changed, their number. A run from then reads these."""
+    removals: tuple[_Takedown, ...] = Field((), exclude_if=lambda removals: not removals)
+    """The takedowns, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` count in place of those with the same names: ``_format/replacing.py``."""
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
@@ -176,6 +205,11 @@ class DatasetRecord(SealedRecord):
         return (self.continues[0] if self.continues else self.checksum)[:16]
 
     @property
+    def _before_history(self) -> str | None:
+        """The checksum that the dataset had before the first change in ``history``; None without one."""
+        return self.continues[-len(self.history) :][0] if self.history and self.continues else None
+
+    @property
     def _replacements(self) -> list[_Revision]:
         """What does not count: the revisions without the ``restored`` rows, and last the ``unlisted`` rows."""
         back = set(self.restored)
@@ -189,7 +223,7 @@ class DatasetRecord(SealedRecord):
         now, was = ({row for each in record._replacements for row in each.replaced} for record in (self, before))
         replaced = 0 if cause == "takedown" else len(now) - len(was)
         change = _Change(cause=cause, samples=samples, replaced=replaced)
-        return self.model_copy(update={"history": (*before.history, change)})
+        return self.model_copy(update={"history": (*before.history, change), "removals": before.removals})
 
     @property
     def repacked(self) -> bool:

@@ -19,6 +19,8 @@ from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
 from types import TracebackType
 from typing import Any
 
@@ -30,9 +32,10 @@ import torch.distributed
 from faceloom.errors import UserError
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.faults import DamageLimit
+from faceloom.shards._reading.gaps import Gaps, TakenDown
 from faceloom.shards.index import DamageError
-from faceloom.shards.plan import Draw, Plan, rank_positions
-from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.plan import Plan, rank_positions
+from faceloom.shards.reader import ShardedDataset, _all_taken_down
 
 _MOST_AHEAD = 32
 _MOST_REPLACEMENTS = 100
@@ -48,8 +51,8 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     """
     plan._follow(state["digest"])
     changed = (
-        ", because other datasets are given, or clips were added, left out or taken down (after a review, give the state to "
-        "ShardedDataset as `resuming`)"
+        ", because other datasets are given, or clips were added, left out or taken down (to go on after that, give the "
+        "state to ShardedDataset as `resuming`)"
     )
     for name, now, meaning in (("digest", plan.digest, changed), ("seed", plan.seed, "")):
         if state[name] != now:
@@ -74,6 +77,7 @@ class Loader:
 
     A damaged sample is replaced by the plan's replacement for its position, whichever rank meets it. If the share of these
     exceeds ``max_damaged_share``, :class:`DamageError` is raised (see :class:`faceloom.shards._reading.faults.DamageLimit`).
+    A sample that was taken down is replaced in the same way within a minute, and does not count as damage.
 
     If ``torch.distributed`` is initialised, creating a loader is a collective call. The ranks then check that they follow
     the same plan from the same position, and that their first batches are disjoint. Ranks that share a model must read the
@@ -98,11 +102,17 @@ class Loader:
         pin_memory: bool | None = None,
     ) -> None:
         _check_datasets(datasets, plan)
+        self._arrays = _list_filled(datasets)[0].arrays
         self._datasets = tuple(datasets)
         self._left_out = {base: parts for each in datasets for base, parts in each._left_out().items()}
         self._plan = plan
         self._global_batch = global_batch
+        self._rank, self._world = rank, world
         self._positions = rank_positions(consumed, global_batch, rank, world)
+        self._gaps = self._look()
+        """What was taken down when the pending batches were begun."""
+        self._emptied: set[int] = set()
+        """The datasets whose samples were all taken down."""
         self._consumed = consumed
         self._limit = DamageLimit(max_damaged_share)
         self._memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
@@ -124,10 +134,14 @@ class Loader:
         if self._pool is None:
             raise RuntimeError("this loader is closed")
         try:
-            while len(self._pending) <= self._ahead:
-                self._pending.append(self._start(next(self._positions)))
-            pending = self._pending.popleft()
-            damages = [messages for row in pending.rows if (messages := row.result())]
+            while True:
+                while len(self._pending) <= self._ahead:
+                    self._pending.append(self._start(next(self._positions)))
+                pending = self._pending.popleft()
+                damages = [messages for row in pending.rows if (messages := row.result())]
+                if self._gaps == self._look():  # last, because a batch may have waited for any time
+                    break
+                self._rewind(self._consumed)
             self._limit.count(len(pending.rows), damages)
         except BaseException:
             self.close()
@@ -166,6 +180,17 @@ class Loader:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.close()
 
+    def _look(self) -> list[Gaps]:
+        return [dataset._look() for dataset in self._datasets]
+
+    def _rewind(self, consumed: int) -> None:
+        """Drop what was read ahead, and go on after ``consumed`` positions."""
+        while self._pending:
+            for row in self._pending.pop().rows:
+                row.cancel()
+        self._gaps, self._consumed = self._look(), consumed
+        self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
+
     def _start(self, positions: range) -> "_Pending":
         """Let the threads read the samples at ``positions``, each into its row of a new batch."""
         assert self._pool is not None
@@ -175,8 +200,8 @@ class Loader:
         }
         rows = {}
         for name in self._datasets[0].fields:
-            if name in self._datasets[0].arrays:
-                dtype, shape = self._datasets[0].arrays[name]
+            if name in self._arrays:
+                dtype, shape = self._arrays[name]
                 batch[name], rows[name] = self._memory.tensor(len(positions), dtype, shape)
             else:
                 batch[name] = [None] * len(positions)
@@ -191,31 +216,39 @@ class Loader:
         """Read the sample at ``position``, or a replacement. Returns a message for each sample that could not be read."""
         # Messages, not errors: the traceback of an error would refer to this very list, and so keep the batch alive.
         damages: list[str] = []
-        draw = self._plan.at(position)
-        while True:
-            try:
-                self._read(draw, batch, rows, row)
-                return damages
-            except DamageError as error:
-                damages.append(str(error))
-                if len(damages) > _MOST_REPLACEMENTS:
-                    raise DamageError(
-                        f"{len(damages)} samples in a row are damaged; {error}; for details, run: faceloom verify"
-                    ) from None
-            try:
-                draw = self._plan.replacement(position, len(damages))
-            except LookupError:
-                raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}") from None
+        own = self._plan.at(position)
+        for step in range(len(self._datasets)):  # another dataset helps out only if takedowns have emptied this one
+            if (number := (own.dataset + step) % len(self._datasets)) in self._emptied:
+                continue
+            dataset = self._datasets[number]
+            for draw in chain([] if step else [own], self._plan._draw_others(position, number)):
+                try:
+                    dataset._read_exactly(draw.sample, partial(_read_row, dataset, batch, rows, row))
+                    return damages
+                except TakenDown:
+                    continue
+                except DamageError as error:
+                    damages.append(str(error))
+                    if len(damages) > _MOST_REPLACEMENTS:
+                        raise DamageError(
+                            f"{len(damages)} samples in a row are damaged; {error}; for details, run: faceloom verify"
+                        ) from None
+            if damages:
+                raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}")
+            self._emptied.add(number)
+        raise _all_taken_down(self._datasets)
 
-    def _read(self, draw: Draw, batch: dict[str, Any], rows: Mapping[str, npt.NDArray[np.uint8]], row: int) -> None:
-        dataset = self._datasets[draw.dataset]
-        batch["__key__"][row] = dataset.key(draw.sample)
-        with dataset._fetching(draw.sample):
-            for name in dataset.fields:
-                if name in rows:
-                    dataset.read_into(draw.sample, name, rows[name][row])
-                else:
-                    batch[name][row] = dataset.read_file(draw.sample, name)
+
+def _read_row(
+    dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, npt.NDArray[np.uint8]], row: int, sample: int
+) -> None:
+    batch["__key__"][row] = dataset.key(sample)
+    with dataset._fetching(sample):
+        for name in dataset.fields:
+            if name in rows:
+                dataset.read_into(sample, name, rows[name][row])
+            else:
+                batch[name][row] = dataset.read_file(sample, name)
 
 
 @dataclass(frozen=True)
@@ -256,6 +289,13 @@ class _BatchMemory:
         return tensor.view(dtype).view(count, *shape), memory.reshape(count, -1)
 
 
+def _list_filled(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
+    """The datasets that had a sample left when they were opened. Raises :class:`UserError` if there is none."""
+    if not (filled := [each for each in datasets if each.sample_nbytes]):
+        raise _all_taken_down(datasets)
+    return filled
+
+
 def _check_datasets(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
     """Raise :class:`UserError` unless the plan was made for these datasets, and their samples fit into one batch."""
     if [dataset.digest for dataset in datasets] != [shape.digest for shape in plan.datasets]:
@@ -263,8 +303,8 @@ def _check_datasets(datasets: Sequence[ShardedDataset], plan: Plan) -> None:
             f"the plan was made for the datasets {[shape.digest[:12] for shape in plan.datasets]}, but these are "
             f"{[dataset.digest[:12] for dataset in datasets]} ({', '.join(dataset.root for dataset in datasets)})"
         )
-    first = datasets[0]
-    for other in datasets[1:]:
+    first, *others = _list_filled(datasets)
+    for other in others:
         if set(other.fields) != set(first.fields):
             raise UserError(f"{first.root} and {other.root} are read with different fields and cannot share a batch")
         for name in first.arrays:

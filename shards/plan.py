@@ -36,6 +36,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import lru_cache
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -132,11 +133,14 @@ class Plan:
         total = len(self._orders[damaged.dataset])
         if not 1 <= attempt < total:
             raise LookupError(f"position {position}: {total} samples leave no replacement number {attempt}")
-        stream = _stream("replacement", self.seed, position)
-        tried = {damaged.sample: None}  # a dictionary, because it keeps the order
-        while len(tried) <= attempt:
-            tried.setdefault(int(stream.random_raw() % total))
-        return Draw(damaged.dataset, list(tried)[attempt], damaged.epoch)
+        return next(islice(self._draw_others(position, damaged.dataset), attempt - 1, None))
+
+    def _draw_others(self, position: int, dataset: int) -> Iterator[Draw]:
+        """All samples of ``dataset`` but the one at ``position``, in the order in which they replace it."""
+        own = self.at(position)
+        but = own.sample if own.dataset == dataset else None
+        for sample in _draw_numbers(len(self._orders[dataset]), but, "replacement", self.seed, position):
+            yield Draw(dataset, sample, own.epoch)
 
     def _deal_slots(self, period: int) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
         """The dataset of each slot of a period, and the slot's rank among those of its dataset; both ``[PERIOD]``."""
@@ -242,6 +246,15 @@ def _quotas(datasets: Sequence[DatasetShape]) -> list[int]:
 def permutation(count: int, *key: int | str) -> npt.NDArray[np.intp]:
     """The permutation of ``count`` items that belongs to ``key``: an array ``[count]`` that never changes."""
     return np.argsort(_stream(*key).random_raw(count), kind="stable")
+
+
+def _draw_numbers(count: int, but: int | None, *key: int | str) -> Iterator[int]:
+    """The numbers below ``count`` other than ``but``, in the order that belongs to ``key``. The first few cost little."""
+    stream, tried = _stream(*key), {but} - {None}
+    while len(tried) < count:
+        if (number := int(stream.random_raw() % count)) not in tried:
+            tried.add(number)
+            yield number
 
 
 def _stream(*key: int | str) -> np.random.Philox:

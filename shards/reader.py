@@ -18,14 +18,15 @@ import json
 import logging
 import os
 import threading
+import time
 import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from itertools import accumulate
+from itertools import accumulate, chain
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import google_crc32c
 import numpy as np
@@ -36,14 +37,17 @@ from faceloom.errors import UserError
 from faceloom.host._files import read_into
 from faceloom.host._system import WINDOWS
 from faceloom.shards._reading import skipped
-from faceloom.shards._reading.files import DatasetFiles
-from faceloom.shards._reading.join import FieldName, Join, shared_keys
+from faceloom.shards._reading.files import UNNAMED, DatasetFiles
+from faceloom.shards._reading.gaps import Gaps, TakenDown, read_first
+from faceloom.shards._reading.join import FieldName, Join
 from faceloom.shards._reading.ranges import Member, coalesce, map_ahead
 from faceloom.shards._reading.remote_tar import RemoteTar
 from faceloom.shards._reading.rows import FieldRows
+from faceloom.shards._reading.watch import Watch
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import added_layer_of, amended_meta
+from faceloom.shards.plan import _draw_numbers
 from faceloom.shards.schema import FIELDS, FLOW_LAYER, TOKENS_LAYER
 
 logger = logging.getLogger(__name__)
@@ -58,6 +62,7 @@ _AFTER_FORK = threading.Lock()
 if not WINDOWS:
     os.register_at_fork(after_in_child=_AFTER_FORK._at_fork_reinit)  # type: ignore[attr-defined]
 _NAMED = 20
+_T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", "float16", "bfloat16", "float32")}
 
@@ -78,6 +83,9 @@ class ShardedDataset:
     It lacks the dropped and the replaced samples. With ``leave_out``, it also lacks the rest of what ``faceloom train``
     leaves out: worse copies, and people who were not chosen. ``resuming`` is the state of a loader whose run goes on. The
     dataset then has the samples that the run began with, whatever was decided since.
+
+    Within a minute of a takedown, the number of a removed sample leads to another sample, the same in every process. The
+    length and the other numbers stay. ``[i]`` always has all its fields from one sample.
 
     Several threads may use it. It can be pickled and survives a fork: each process opens the files itself, at most
     ``OPEN_SHARDS`` shards at a time.
@@ -106,13 +114,17 @@ class ShardedDataset:
         if FLOW_LAYER in layers and "meta.json" in self._names:
             self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
         begun = None if resuming is None else resuming.get(skipped.KEY, {})
-        join = Join.load(files, layers, expect or {}, begun or ())
+        looked = time.time()
+        join = Join.load(files, layers, expect or {}, [*(begun or ()), UNNAMED] if resuming else ())
+        self._watch = Watch(files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache)
         self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
         self._ends = list(accumulate(self.shard_sizes))
+        self._is_named = leave_out or join.has_history
+        self._thread = threading.local()
         self._forget_files()
         if self.excluded_count:
             self._report_excluded()
-        self.arrays, self.sample_nbytes = self._look_at_first_shard()
+        self.arrays, self.sample_nbytes = self._watch.guard(lambda _: self._look_at_first_shard())
 
     arrays: Mapping[str, tuple[torch.dtype, tuple[int, ...]]]
     """The dtype and shape of each field that is an array, taken from the first shard."""
@@ -154,9 +166,9 @@ class ShardedDataset:
         return self._join.excluded()
 
     def _left_out(self) -> skipped.Stored:
-        """What ``resuming`` needs; empty if no sample is skipped."""
+        """What ``resuming`` needs; empty if it needs nothing, see :data:`UNNAMED`."""
         by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
-        return skipped.stored(self._join.base, by_part) if by_part else {}
+        return skipped.stored(self._join.base, by_part) if by_part or self._is_named else {}
 
     @property
     def _is_remote(self) -> bool:
@@ -170,7 +182,11 @@ class ShardedDataset:
         bytes.
 
         Raises ``IndexError``, and :class:`DamageError` that names file and member if any byte is not as it was written.
+        Raises :class:`UserError` if all samples were taken down.
         """
+        return self._read_or_other(i, self._read_sample)
+
+    def _read_sample(self, i: int) -> dict[str, Any]:
         sample: dict[str, Any] = {"__key__": self.key(i)}
         with self._fetching(i):
             for field in self._fields:
@@ -184,12 +200,12 @@ class ShardedDataset:
 
     def key(self, i: int) -> str:
         """The clip id of sample ``i``. Raises :class:`DamageError` if its shard cannot be opened."""
-        shard, row = self._locate(i)
+        shard, row = self._read_or_other(i, self._locate)
         return shard.keys[row]
 
     def shape(self, i: int, field: str) -> tuple[int, ...] | None:
         """The shape of an array of sample ``i``; ``None`` for other files. Raises :class:`DamageError` like :meth:`key`."""
-        shard, row = self._locate(i)
+        shard, row = self._read_or_other(i, self._locate)
         return shard.fields[field].shape(row)
 
     def read_into(self, i: int, field: str, out: torch.Tensor | memoryview | npt.NDArray[Any]) -> None:
@@ -200,13 +216,56 @@ class ShardedDataset:
         """
         if isinstance(out, torch.Tensor):
             out = out.view(-1).view(torch.uint8).numpy()
-        self._read(i, field, np.frombuffer(out, np.uint8))
+        target = np.frombuffer(out, np.uint8)
+        self._read_or_other(i, lambda number: self._read(number, field, target))
 
     def read_file(self, i: int, field: str) -> Any:
         """A field of sample ``i`` that is not an array: JSON decoded, other files as bytes.
 
         Raises :class:`DamageError` that names file and member.
         """
+        return self._read_or_other(i, lambda number: self._read_file(number, field))
+
+    def _read_or_other(self, i: int, read: Callable[[int], _T]) -> _T:
+        """``read(i)``, or the same of the sample that stands in for it. Calls within ``read`` stay with that sample."""
+        if hasattr(self._thread, "is_reading"):
+            return read(i)
+        for number in chain([i], self._draw_stand_ins(i)):
+            with contextlib.suppress(TakenDown):
+                return self._read_exactly(number, read)
+        raise _all_taken_down([self])
+
+    def _draw_stand_ins(self, i: int) -> Iterator[int]:
+        own = int(i) % len(self)
+        yield from _draw_numbers(len(self), own, "stand-in", own)
+
+    def _read_exactly(self, i: int, read: Callable[[int], _T]) -> _T:
+        """``read(i)``, even if a takedown replaces the files meanwhile. Raises :class:`TakenDown` if it has hit ``i``."""
+        self._thread.is_reading = True
+        try:
+            return self._watch.guard(lambda _: read(i))
+        finally:
+            del self._thread.is_reading
+
+    def _look(self) -> Gaps:
+        """What takedowns have removed. It is another object if what was read before may be out of date."""
+        self._watch.look()
+        return self._follow().gaps
+
+    def _follow(self) -> Join:
+        """Let go of the files from before a fork or a takedown. Returns the join that counts now."""
+        if os.getpid() != self._process:
+            with _AFTER_FORK:  # the parent's threads, which may hold the other locks, are not in this process
+                if os.getpid() != self._process:
+                    self._forget_files()
+        if self._join.gaps is not self._watch.gaps:
+            with self._lock:
+                if self._join.gaps is not (gaps := self._watch.gaps):
+                    self._close_shards()
+                    self._join = replace(self._join, gaps=gaps)
+        return self._join
+
+    def _read_file(self, i: int, field: str) -> Any:
         data = self._read(i, field, None).tobytes()
         if field == "meta.json":
             flow = self.read_file(i, _FLOW_META) if _FLOW_META in self._names else None
@@ -242,29 +301,30 @@ class ShardedDataset:
         ]
         found: dict[str, dict[Member, bytes]] = {layer: {} for layer in shard.remote}
         try:
-            answers = map_ahead(lambda each: shard.remote[each[0]].fetch(each[1]), runs)
+            answers = map_ahead(lambda each: read_first(shard.remote[each[0]], lambda tar: tar.fetch(each[1])), runs)
             for (layer, _), members in zip(runs, answers, strict=True):
                 found[layer] |= members
         except FetchError as error:  # fetching it again would not help
             with self._lock:
-                self._damaged[shard.number] = str(error)
+                if self._shards.get(shard.number) is shard:
+                    self._damaged[shard.number] = str(error)
             raise
         return {field: found[layer][member] for field, (layer, member) in places.items()}
 
     def _locate(self, i: int) -> tuple["_OpenShard", int]:
-        """The shard of sample ``i``, open, and the sample's row in it."""
+        """The shard of sample ``i``, open, and the sample's row in it. Raises :class:`TakenDown` for a gap."""
         if not -len(self) <= i < len(self):
             raise IndexError(f"sample {i} of {len(self)}")
         i %= len(self)
         number = bisect.bisect_right(self._ends, i)
-        return self._shard(number), i - self._ends[number] + self.shard_sizes[number]
+        shard, row = self._shard(number), i - self._ends[number] + self.shard_sizes[number]
+        if int(row) in shard.gaps:
+            raise TakenDown
+        return shard, row
 
     def _shard(self, number: int) -> "_OpenShard":
         """The shard, which is opened if necessary. A damaged one is remembered and always raises the same error."""
-        if os.getpid() != self._process:
-            with _AFTER_FORK:  # the parent's threads, which may hold the other locks, are not in this process
-                if os.getpid() != self._process:
-                    self._forget_files()
+        self._follow()
         with self._lock:
             if number in self._damaged:
                 raise DamageError(self._damaged[number])
@@ -275,23 +335,25 @@ class ShardedDataset:
             with self._lock:
                 if number in self._shards:
                     return self._shards[number]
+                # If a takedown is noticed meanwhile, these are dropped with what is added to them.
+                join, shards, damaged, open_tar = self._join, self._shards, self._damaged, self._open_tar
             try:
-                shard = self._open_shard(number)
+                shard = self._open_shard(join, number, open_tar)
             except DamageError as error:
                 with self._lock:
-                    self._damaged[number] = str(error)
+                    damaged[number] = str(error)
                 raise
             with self._lock:
-                self._shards[number] = shard
-                if len(self._shards) > _KNOWN_SHARDS:
-                    self._shards.popitem(last=False)
+                shards[number] = shard
+                if len(shards) > _KNOWN_SHARDS:
+                    shards.popitem(last=False)
             return shard
 
-    def _open_shard(self, number: int) -> "_OpenShard":
-        part = self._join.parts[number]
+    def _open_shard(self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "_Tar"]) -> "_OpenShard":
+        part = join.parts[number]
         wanted = {layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files}
-        rows = {layer: self._join.rows(file, wanted[layer]) for layer, file in part.files.items()}
-        keys = part.keep_wanted(shared_keys(list(rows.values())))
+        rows = {layer: join.rows(file, wanted[layer]) for layer, file in part.files.items()}
+        keys = join.list_samples(part, rows)
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
             raise DamageError(f"{names}: these do not have the same clips, although the dataset's records say so")
@@ -302,14 +364,16 @@ class ShardedDataset:
             field: _OpenField(tars[name.layer], rows[name.layer].fields[name.field], keys, places[name.layer])
             for field, name in self._names.items()
         }
-        shard = _OpenShard(number, keys, fields, {}, {})
+        shard = _OpenShard(number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.has(key)})
         for layer, file in part.files.items():
+            now = join.gaps.locate(file)
             if files.cache is None:
-                shard.local[layer] = partial(self._open_tar, file.file, file.sha256)
+                shard.local[layer] = partial(open_tar, tuple(each.file for each in now), now[-1].sha256)
                 shard.local[layer]()  # a missing tar makes the whole shard damaged
             else:
                 # A cache that is too small would evict each sample before the next epoch comes to it.
-                shard.remote[layer] = RemoteTar(files, files.cache, file, keep=self._nbytes <= files.cache.max_bytes)
+                keep = self._nbytes <= files.cache.max_bytes
+                shard.remote[layer] = [RemoteTar(files, files.cache, each, keep=keep) for each in now]
         return shard
 
     def _report_excluded(self) -> None:
@@ -333,11 +397,14 @@ class ShardedDataset:
         for number, size in enumerate(self.shard_sizes):
             if size:
                 try:
-                    fields = self._shard(number).fields
+                    shard = self._shard(number)
                 except DamageError as error:
                     failure = failure or error
                     continue
-                shapes = {field: fields[field].shape(0) for field in fields}
+                if len(shard.gaps) == size:
+                    continue
+                fields, first = shard.fields, min(set(range(size)) - shard.gaps)
+                shapes = {field: fields[field].shape(first) for field in fields}
                 arrays = {
                     field: (_TORCH_DTYPES[str(FIELDS[self._names[field].field].dtype)], shape)
                     for field, shape in shapes.items()
@@ -352,22 +419,31 @@ class ShardedDataset:
         """Start with no open files. The descriptors of a shard are closed when nobody reads it any more."""
         self._lock = threading.Lock()
         self._opening = [threading.Lock() for _ in range(_OPENING_LOCKS)]
-        self._shards: OrderedDict[int, _OpenShard] = OrderedDict()
-        self._damaged: dict[int, str] = {}
-        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_Tar, self._join.files))
+        self._close_shards()
         self._nbytes = sum(self.shard_bytes)
         self._fetched: dict[tuple[int, int], dict[str, bytes]] = {}  # by thread and sample
         # This must come last: from here on, other threads take the locks above for this process's own.
         self._process = os.getpid()
 
+    def _close_shards(self) -> None:
+        self._shards: OrderedDict[int, _OpenShard] = OrderedDict()
+        self._damaged: dict[int, str] = {}
+        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_Tar, self._join.files))
+
     def __getstate__(self) -> dict[str, Any]:
         return {
-            name: self.__dict__[name] for name in ("_names", "_fields", "_join", "_ends", "arrays", "sample_nbytes")
+            name: self.__dict__[name]
+            for name in ("_names", "_fields", "_join", "_watch", "_is_named", "_ends", "arrays", "sample_nbytes")
         }
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.__dict__.update(state)
+        self.__dict__.update(state, _thread=threading.local())
         self._forget_files()
+
+
+def _all_taken_down(datasets: Sequence[ShardedDataset]) -> UserError:
+    roots = " and ".join(each.root for each in datasets)
+    return UserError(f"all samples that this run had of {roots} were taken down; use other data")
 
 
 def _resolve(field: str, files: DatasetFiles, ignore: Collection[str]) -> FieldName:
@@ -381,8 +457,8 @@ def _resolve(field: str, files: DatasetFiles, ignore: Collection[str]) -> FieldN
 class _Tar:
     """An open tar. It is closed with its last reference, so never while a thread is reading it."""
 
-    def __init__(self, files: DatasetFiles, file: str, sha256: str) -> None:
-        self.descriptor = files.open(file, sha256)
+    def __init__(self, files: DatasetFiles, places: tuple[str, ...], sha256: str) -> None:
+        self.descriptor = read_first(places, lambda file: files.open(file, sha256))
         weakref.finalize(self, os.close, self.descriptor).atexit = False
 
 
@@ -438,15 +514,17 @@ class _OpenShard:
     keys: tuple[str, ...]
     fields: Mapping[str, _OpenField]
     local: dict[str, Callable[[], _Tar]]
-    remote: dict[str, RemoteTar]
+    remote: dict[str, list[RemoteTar]]
+    gaps: set[int]
+    """The rows that are skipped after takedowns."""
 
 
 def _places(keys: tuple[str, ...], of_tar: tuple[str, ...]) -> npt.NDArray[np.int64]:
-    """The position in ``of_tar`` of each of ``keys``."""
+    """The position in ``of_tar`` of each of ``keys``; -1 for a gap."""
     if keys == of_tar:
         return np.arange(len(keys))
     place = {key: row for row, key in enumerate(of_tar)}
-    return np.array([place[key] for key in keys], np.int64)
+    return np.array([place.get(key, -1) for key in keys], np.int64)
 
 
 def _copy(data: bytes, buffers: list[memoryview]) -> int:

@@ -332,7 +332,7 @@ def _write(
     labels = _read_labels(table, base, base_parts, [*(IN_META if record._has_labels else COLUMNS), *table.corrected])
     in_meta = record._has_labels or bool(table.corrected)
     listed = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
-    written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": ()})
+    written = record.model_copy(update=listed | {"continues": (), "grown_from": {}, "history": (), "removals": ()})
     for layer, parts in others:
         assert isinstance(layer.record, LayerRecord)
         of_new_base = layer.record.model_copy(update={"base": written.checksum})

@@ -7,7 +7,8 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.storage import file_names
-from faceloom.shards._reading.files import DatasetFiles, find_earlier
+from faceloom.shards._reading.files import DatasetFiles, find_earlier, load_records
+from faceloom.shards._reading.gaps import Gaps
 from faceloom.shards._reading.skipped import KEY, Stored, left_out_now
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.dataset import DatasetRecord
@@ -33,7 +34,8 @@ class LeftOut:
         stored = read_record(job.out).get(KEY, {})
         data, held = stored.get("data", {}), stored.get("held_out", {})
         # A run may go on with another held-out dataset.
-        is_same = all(each.checksum in held or find_earlier(each, held) for each in map(DatasetRecord.load, held_out))
+        records = (load_records(str(root))[0] for root in held_out)
+        is_same = all(each.checksum in held or find_earlier(each, held) for each in records)
         return cls(data, held if is_same else _now(job, held_out), _note(job, data))
 
     def record(self) -> dict[str, dict[str, Stored]]:
@@ -56,7 +58,8 @@ def _note(job: Job, begun: Stored) -> str | None:
         for record in map(DatasetRecord.load, job.data if begun else ()):
             then = find_earlier(record, begun) or record.checksum
             blocks = record.grown_from.get(then, record.manifest.blocks)
-            since += len(_ids(now.get(record.checksum, {}), blocks) - _ids(begun.get(then, {}), blocks))
+            later = _ids(now.get(record.checksum, {}), blocks) - _ids(begun.get(then, {}), blocks)
+            since += len(later) - sum(map(Gaps.find(record, then).has, later))
             has_grown |= blocks < record.manifest.blocks
     except UserError:  # the run needs none of these files
         return None

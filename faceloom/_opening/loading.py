@@ -73,14 +73,16 @@ class _LabelledDataset(ShardedDataset):
         self, table: SampleTable, fields: Sequence[str], cache: ShardCache | None, begun: Mapping[str, Any]
     ) -> None:
         super().__init__(str(table.root), fields, cache=cache, resuming=begun)
-        table = table if cache is None else _CachedTable(table, cache)
+        cached = table if cache is None else _CachedTable(table, cache)
+        watch = self._watch
         self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
 
         @lru_cache(maxsize=_KNOWN_SHARDS)
         def read_labels(part: int) -> dict[str, dict[str, Any]]:
+            source = table if part in watch.gaps.parts else cached
             return {
                 row.pop("clip_id"): row
-                for row in table.read(["clip_id", *IN_META, *table.corrected], "stored", [part]).to_pylist()
+                for row in source.read(["clip_id", *IN_META, *table.corrected], "stored", [part]).to_pylist()
             }
 
         self._read_labels = read_labels
@@ -89,8 +91,8 @@ class _LabelledDataset(ShardedDataset):
         # The checksum alone lets the run resume after the dataset has grown.
         return super()._left_out() or skipped.stored(self._join.base, {})
 
-    def read_file(self, i: int, field: str) -> Any:
-        value = super().read_file(i, field)
+    def _read_file(self, i: int, field: str) -> Any:
+        value = super()._read_file(i, field)
         if field != "meta.json":
             return value
         shard, row = self._locate(i)
@@ -98,6 +100,6 @@ class _LabelledDataset(ShardedDataset):
             labels = self._read_labels(self._join.parts[shard.number].base.part).get(shard.keys[row])
         if labels is None:
             raise UserError(
-                f"{shard.keys[row]} was taken down; run `faceloom takedown {self.root}`, and start a new run"
+                f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {self.root}`"
             )
         return value | labels

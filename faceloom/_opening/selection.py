@@ -1,9 +1,10 @@
 """Reads chosen samples from the tars by range, so that no other sample and no other field is fetched."""
 
 import json
+import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
 from random import Random
 from typing import Any, NamedTuple
 
@@ -16,16 +17,21 @@ from faceloom.shards._contents.table import IN_META, SampleTable, Scope
 from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.storage import read_range
-from faceloom.shards._format.stored_layer import check_sha256
+from faceloom.shards._format.stored_layer import _read_listed
+from faceloom.shards._reading.files import index_of
+from faceloom.shards._reading.gaps import Gaps, find_among, read_first
 from faceloom.shards._reading.join import FieldName
 from faceloom.shards._reading.ranges import Member, coalesce, map_ahead, read_run
-from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path
-from faceloom.shards.index import DamageError, Entry, read_index
+from faceloom.shards._reading.watch import Watch
+from faceloom.shards.dataset import DatasetRecord, LayerFile
+from faceloom.shards.index import DamageError, Entry, _parse_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, added_layer_of, amended_meta, unfinished
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_LAYER, encode_field
 from faceloom.storage.location import is_remote
 
 _META, _FLOW_META = "meta.json", "flow.json"
+_Index = dict[str, dict[str, Entry]]
+"""By clip id and field."""
 
 
 class Span(NamedTuple):
@@ -45,12 +51,19 @@ class Selection:
     def __init__(
         self, table: SampleTable, scope: Scope, ids: pa.Array | None = None, fields: Sequence[str] | None = None
     ) -> None:
-        self.root, self._table, self._scope, self._ids = table.root, table, scope, ids
+        self.root, self._table, self._scope = table.root, table, scope
         record = table.record if table.record.complete else DatasetRecord.load_complete(table.root)
+        base = record.checksum
+        self._watch = Watch(str(self.root), base, seen=base, gaps=Gaps(), looked=time.time())
         self.sizes = Counter({file.part: file.samples for file in record.shards})
         self.sizes -= _count_parts(table.left_out(scope))
+        self._chosen = None
         if ids is not None:
-            self.sizes = _count_parts(self._rows(["clip_id", "part"]))
+            rows = table.read(["clip_id", "part"], scope)
+            self._chosen = rows.filter(is_among(rows["clip_id"], ids))
+            self.sizes = _count_parts(self._chosen)
+        # This loads the receipts now. A worker that starts during a takedown would miss the one that is on its way.
+        table.read(["clip_id"], "stored", ())
         self._files = {BASE_LAYER: {file.part: file for file in record.shards}}
         self._fields = self._resolve(fields) if self.sizes else {}
         for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
@@ -73,26 +86,34 @@ class Selection:
     def read(self, spans: Sequence[Span], random: Random | None = None) -> Iterator[Sample]:
         """The samples of ``spans``, shuffled within each by ``random``. A sample that a layer lacks is skipped.
 
-        Raises :class:`DamageError` if a byte is not as it was written.
+        So is one that was taken down. Raises :class:`DamageError` if a byte is not as it was written.
         """
         reads = self._plan_reads(spans, random)
-        yield from map_ahead(lambda read: read(), reads) if is_remote(self.root) else (read() for read in reads)
+        guard = self._watch.guard
+        for sample in map_ahead(guard, reads) if is_remote(self.root) else map(guard, reads):
+            if sample is not None and not self._watch.look().has(sample["__key__"]):
+                yield sample
 
-    def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[], Sample]]:
+    def _plan_reads(self, spans: Sequence[Span], random: Random | None) -> Iterator[Callable[[Gaps], Sample | None]]:
         # One part at a time: for several scattered ones, the table would read a volume of the catalogue for each.
         for part, start, stop in spans:
-            rows = self._rows(["clip_id", *IN_META, *self._table.corrected], [part])[start:stop].to_pylist()
+            rows = self._table.read(["clip_id", *IN_META, *self._table.corrected], "stored", [part]).to_pylist()
+            labels = {row.pop("clip_id"): row for row in rows}
+            indexes = lru_cache(1)(partial(self._read_indexes, part))
+            keys = self._watch.guard(partial(self._list_samples, part, indexes))[start:stop]
             if random is not None:
-                random.shuffle(rows)
-            indexes = {layer: self._index(files[part]) for layer, files in self._files.items()}
-            for row in rows:
-                key = row.pop("clip_id")
-                if all(key in index for index in indexes.values()):
-                    yield partial(self._sample, part, key, {layer: index[key] for layer, index in indexes.items()}, row)
+                random.shuffle(keys)
+            yield from (partial(self._sample, part, key, labels[key], indexes) for key in keys if key in labels)
 
-    def _rows(self, columns: list[str], parts: Iterable[int] | None = None) -> pa.Table:
-        rows = self._table.read(columns, self._scope, parts)
-        return rows if self._ids is None else rows.filter(is_among(rows["clip_id"], self._ids))
+    def _list_samples(self, part: int, indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps) -> list[str]:
+        """The selected samples of ``part``, with gaps, so that a takedown moves none to another worker."""
+        keys = gaps.restore(self._files[BASE_LAYER][part], indexes(gaps)[BASE_LAYER])
+        rows = self._table.left_out(self._scope) if self._chosen is None else self._chosen
+        named = find_among(keys, rows["clip_id"].filter(pc.equal(rows["part"], part)).to_pylist())
+        return [key for key in keys if (key in named) == (self._chosen is not None)]
+
+    def _read_indexes(self, part: int, gaps: Gaps) -> dict[str, _Index]:
+        return {layer: read_first(gaps.locate(files[part]), self._index) for layer, files in self._files.items()}
 
     def _resolve(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
         """Where each field is read from. The layers of ``faceloom add`` override the base."""
@@ -109,21 +130,26 @@ class Selection:
             names[_FLOW_META] = FieldName(FLOW_LAYER, _FLOW_META)
         return names
 
-    def _index(self, file: LayerFile) -> dict[str, dict[str, Entry]]:
+    def _index(self, file: LayerFile) -> _Index:
         try:
-            check_sha256(path := index_path(self.root, file.part, file.layer), file.index_sha256)
+            data = _read_listed(path := self.root / index_of(file), file.index_sha256)
         except DamageError as error:
-            raise DamageError(f"{error}; after a takedown, start a new stream; else run `faceloom verify`") from None
-        entries: dict[str, dict[str, Entry]] = {}
-        for entry in read_index(path).entries:
+            raise DamageError(f"{error}; run: faceloom verify {self.root}") from None
+        entries: _Index = {}
+        for entry in _parse_index(path, data).entries:
             entries.setdefault(entry.key, {})[entry.field] = entry
         return entries
 
-    def _sample(self, part: int, key: str, entries: Mapping[str, Mapping[str, Entry]], row: dict[str, Any]) -> Sample:
+    def _sample(
+        self, part: int, key: str, row: dict[str, Any], indexes: Callable[[Gaps], dict[str, _Index]], gaps: Gaps
+    ) -> Sample | None:
+        entries = {layer: index.get(key, {}) for layer, index in indexes(gaps).items()}
+        if not all(entries.values()):
+            return None
         data: dict[FieldName, bytes] = {}
         for layer, members in entries.items():
             wanted = [entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()]
-            data |= self._read_members(self._files[layer][part], wanted)
+            data |= read_first(gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted))
         sample = Sample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
         sample.update((field, data[name]) for field, name in self._fields.items())
         flow = json.loads(sample.pop(_FLOW_META, "null"))
@@ -132,7 +158,8 @@ class Selection:
         )
         return sample
 
-    def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> Iterator[tuple[FieldName, bytes]]:
+    def _read_members(self, file: LayerFile, entries: Sequence[Entry]) -> dict[FieldName, bytes]:
+        fields = {}
         tar, members = self.root / file.file, {Member(each.offset, each.nbytes, each.crc32c): each for each in entries}
         for run in coalesce(members):
             try:
@@ -144,7 +171,8 @@ class Selection:
                     raise DamageError(
                         f"{tar}: {members[member].member} is damaged or cut short; run: faceloom verify {self.root}"
                     )
-                yield FieldName(file.layer, members[member].field), data
+                fields[FieldName(file.layer, members[member].field)] = data
+        return fields
 
 
 def _count_parts(rows: pa.Table) -> Counter[int]:

@@ -19,18 +19,20 @@ from faceloom.shards._format.inventory import INVENTORY_NAME
 from faceloom.shards._format.left_out import group_by_part
 from faceloom.shards._format.replacing import UnfinishedReplacement
 from faceloom.shards._format.storage import make_folder
+from faceloom.shards._reading import origin
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, LayerFile
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage import transfers
 from faceloom.storage.location import file_system, location
 from faceloom.storage.storage_errors import scrubbed
 
 logger = logging.getLogger("faceloom.shards.reader")
 
 _FILE = "file://"
+UNNAMED = ""
+"""Among the checksums of a run: a dataset that its state does not name had no history when the run began."""
 
 
 class DatasetFiles:
@@ -73,7 +75,7 @@ class DatasetFiles:
     def has_ranges(self) -> bool:
         """Whether the storage sends parts of files. Some web servers do not."""
         system, path = file_system(self.name(RECORD_NAME))
-        if "https" not in system.protocol or len(_fetched(system, path, start=0, end=1)) == 1:
+        if "https" not in system.protocol or len(origin.fetch(system, path, start=0, end=1)) == 1:
             return True
         logger.warning(
             "%s: the server sends only whole files, so every node fetches nearly every shard; give the cache room for "
@@ -90,7 +92,7 @@ class DatasetFiles:
         system, folder = self._connections[process]
         url, path = self.name(file), f"{folder.rstrip('/')}/{file}"
         try:
-            data = _fetched(system, path, start=start, end=start + nbytes)
+            data = origin.fetch(system, path, start=start, end=start + nbytes)
         except FileNotFoundError:
             raise FetchError(f"{url}: missing") from None
         except OSError as error:
@@ -121,7 +123,7 @@ class DatasetFiles:
         """Whether the remote dataset has ``file``."""
         system, path = file_system(self.root)
         try:
-            _fetched(system, f"{path}/{file}")
+            origin.fetch(system, f"{path}/{file}")
         except (FileNotFoundError, PermissionError):
             return False  # to those who may not list a bucket, S3 answers "forbidden" for a file that is not there
         except Exception as error:  # every fsspec backend has its own exceptions
@@ -144,47 +146,20 @@ class DatasetFiles:
         if "://" not in self.root or self._has(DECISIONS_NAME):
             return True
         system, path = file_system(self.root)
-        return self._has(INVENTORY_NAME) and DECISIONS_NAME.encode() in _fetched(system, f"{path}/{INVENTORY_NAME}")
+        return self._has(INVENTORY_NAME) and DECISIONS_NAME.encode() in origin.fetch(system, f"{path}/{INVENTORY_NAME}")
 
     def load_records(
         self, layers: list[str], begun: Collection[str] = ()
     ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
         """Load the record of the dataset, and those of ``layers`` other than the base.
 
-        If the dataset has only grown since it had one of the checksums ``begun``, a layer may lack the new blocks.
-        Raises :class:`UserError` if one is missing, damaged or from another dataset.
+        See :func:`load_records`.
         """
-        layers = [layer for layer in layers if layer != BASE_LAYER]
-        if "://" not in self.root:
-            return _load_records(Path(self.root), layers, begun)
-        with tempfile.TemporaryDirectory() as name:
-            folder = Path(name)
-            make_folder(folder / LAYERS_FOLDER)
-            system, path = file_system(self.root)
-            for file in (folder / RECORD_NAME, *(layer_record_path(folder, layer) for layer in layers)):
-                try:
-                    file.write_bytes(_fetched(system, f"{path}/{file.relative_to(folder)}"))
-                except FileNotFoundError:
-                    continue  # it is reported below, like that of a local dataset
-                except Exception as error:  # every fsspec backend has its own exceptions
-                    raise UserError(f"cannot read {self.name(str(file.relative_to(folder)))}: {error}") from error
-            try:
-                return _load_records(folder, layers, begun)
-            except UnfinishedReplacement:
-                DatasetRecord.load(location(self.root))  # finishes it there
-                return self.load_records(layers, begun)
-            except UserError as error:
-                raise UserError(str(error).replace(name, self.root)) from None
+        return load_records(self.root, layers, begun)[:2]
 
     def _read(self, file: str, sha256: str) -> bytes:
         with os.fdopen(self.open(file, sha256), "rb") as stream:
             return stream.read()
-
-
-def _fetched(system: Any, path: str, **span: int) -> bytes:
-    # With more than one connection, s3fs first asks for the size.
-    options = {"max_concurrency": 1} if "s3" in system.protocol else transfers.plain(system)
-    return bytes(transfers.current().run(f"reading {path}", lambda: system.cat_file(path, **span, **options)))
 
 
 def index_of(layer: LayerFile) -> str:
@@ -193,14 +168,63 @@ def index_of(layer: LayerFile) -> str:
 
 
 def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
-    """The checksum among ``begun`` that the dataset had before it grew. None if ``begun`` has today's, or no such one."""
-    found = next((checksum for checksum in begun if checksum in base.grown_from), None)
+    """The checksum among ``begun`` from before growth or takedowns. None if ``begun`` has today's, or no such one."""
+    known = [*begun, base._before_history] if UNNAMED in begun else begun
+    found = next((checksum for checksum in known if checksum in base.grown_from), None)
     return None if found is None or base.checksum in begun else found
 
 
-def _load_records(
-    root: Path, layers: list[str], begun: Collection[str]
+def load_records(
+    root: str, layers: Collection[str] = (), begun: Collection[str] | None = None
+) -> tuple[DatasetRecord, dict[str, LayerRecord], bool]:
+    """The records of a dataset and of its ``layers``, and whether a takedown is still moving files into place.
+
+    A layer may lack the blocks that were added since the dataset had one of the checksums ``begun``; with None, any.
+    Raises :class:`UserError` if a record is missing, damaged or from another dataset.
+    """
+    layers = [layer for layer in layers if layer != BASE_LAYER]
+    try:
+        return *_load_from(root, layers, begun, is_moving=False), False
+    except UserError as error:
+        # This user may not help a takedown to finish, or one has come between two of the reads.
+        try:
+            record, is_moving = origin.read_record(root)
+        except Exception:  # every fsspec backend has its own exceptions
+            raise error from None
+        if not record.removals or record.has_next:
+            raise
+        return *_load_from(root, layers, begun, is_moving=is_moving), is_moving
+
+
+def _load_from(
+    root: str, layers: list[str], begun: Collection[str] | None, *, is_moving: bool
+) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
+    if "://" not in root and not is_moving:
+        return _load_in_folder(Path(root), layers, begun)
+    with tempfile.TemporaryDirectory() as name:
+        make_folder((folder := Path(name)) / LAYERS_FOLDER)
+        for file in (RECORD_NAME, *(layer_record_path(Path(), layer).as_posix() for layer in layers)):
+            try:
+                (folder / file).write_bytes(origin.read_file(root, file, is_moving=is_moving))
+            except FileNotFoundError:
+                continue  # it is reported below, like that of a local dataset
+            except Exception as error:  # every fsspec backend has its own exceptions
+                raise UserError(f"cannot read {root.rstrip('/')}/{file}: {error}") from error
+        try:
+            return _load_in_folder(folder, layers, begun)
+        except UnfinishedReplacement:
+            try:
+                DatasetRecord.load(location(root))  # finishes it there
+            except OSError as error:  # the storage refuses a listing
+                raise UserError(f"files of {root} are being replaced, and cannot be listed: {error}") from error
+            return _load_from(root, layers, begun, is_moving=False)
+        except UserError as error:
+            raise UserError(str(error).replace(name, root)) from None
+
+
+def _load_in_folder(
+    root: Path, layers: list[str], begun: Collection[str] | None
 ) -> tuple[DatasetRecord, dict[str, LayerRecord]]:
     base = DatasetRecord.load(root)
-    may_lag = find_earlier(base, begun) is not None
+    may_lag = begun is None or find_earlier(base, begun) is not None
     return base, {layer: LayerRecord.load(root, layer, base, may_lag) for layer in layers}

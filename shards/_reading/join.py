@@ -3,12 +3,14 @@
 import hashlib
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from faceloom.errors import UserError
-from faceloom.shards._reading.files import DatasetFiles, find_earlier, index_of
+from faceloom.shards._reading.files import DatasetFiles, find_earlier, index_of, load_records
+from faceloom.shards._reading.gaps import Gaps, find_among, read_first
 from faceloom.shards._reading.ranges import map_ahead
 from faceloom.shards._reading.rows import LayerRows, parse_rows
+from faceloom.shards._reading.watch import clear_cache
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, added_layer_of, how_to_replace, layer_command, unfinished
@@ -52,7 +54,7 @@ class Part:
 
     def keep_wanted(self, keys: Sequence[str]) -> tuple[str, ...]:
         """``keys`` without the skipped ones."""
-        skipped = set(self.skipped.split())
+        skipped = find_among(keys, self.skipped.split())
         return tuple(key for key in keys if key not in skipped)
 
     @property
@@ -67,7 +69,7 @@ class Join:
 
     ``sizes`` are the numbers of samples in each part that all the layers have. They follow from the records alone,
     whatever has happened to the files since. Only if a layer lacks samples of a part, and another layer does too or
-    some are skipped, indexes have to be read.
+    some are skipped, indexes have to be read. ``parts`` and ``sizes`` are as at the checksum ``base``, before the ``gaps``.
     """
 
     files: DatasetFiles
@@ -76,19 +78,24 @@ class Join:
     parts: tuple[Part, ...]
     sizes: tuple[int, ...]
     base: str = ""
-    """The checksum of the dataset."""
     is_revised: bool = False
+    gaps: Gaps = field(default_factory=Gaps)
+    latest: str = ""
+    """The checksum of the dataset when it was opened."""
+    has_history: bool = False
+    """Whether it had one at ``base``."""
 
     @classmethod
     def load(
         cls, files: DatasetFiles, layers: Sequence[str], expect: Mapping[str, str], begun: Collection[str] = ()
     ) -> "Join":
-        """Read and check the records. A dataset that has grown since it had a checksum of ``begun`` is seen as it was then.
+        """Read and check the records. A dataset that once had a checksum of ``begun`` is seen as it was then.
 
         Raises :class:`UserError` if the base or a layer is missing, damaged, incomplete, from another dataset, or does not
         have the expected fingerprint. Raises :class:`DamageError` if an index that is needed is not as it was written.
         """
-        base, others = files.load_records(list(layers), begun)
+        base, others, is_moving = load_records(files.root, layers, begun)
+        clear_cache(files.cache, base.removals)
         if not base.complete:
             raise UserError(
                 f"{files.root} is not complete; run the same `build` or `curate` command again to finish it"
@@ -111,17 +118,20 @@ class Join:
                     "expected: it was made with other weights or another configuration; use those, or "
                     + how_to_replace(layer)
                 )
-        checksum = find_earlier(base, begun) or base.checksum
+        latest = base.checksum
+        checksum = find_earlier(base, begun) or latest
+        gaps = Gaps.find(base, checksum, is_moving=is_moving)
         if (blocks := base.grown_from.get(checksum)) is not None:
-            base = base.model_copy(update={"shards": base.shards[:blocks]})
+            base = gaps.undo(base.model_copy(update={"shards": base.shards[:blocks]}), BASE_LAYER)
             for name, now in others.items():
                 then = {"base": checksum, "shards": now.shards[:blocks], "ledger": now.ledger[:blocks]}
-                others[name] = now.model_copy(update=then)
+                others[name] = gaps.undo(now.model_copy(update=then), name)
         parts = tuple(_parts(files, layers, base, others))
         digest = hashlib.sha256(
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in others.items())]).encode()
         ).hexdigest()
-        return cls(files, tuple(layers), digest, parts, (), checksum, bool(base._replacements))._count()
+        is_revised, has_history = bool(base._replacements), base._before_history not in (None, checksum)
+        return cls(files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history)._count()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """The join without these samples of the base, which are given by part. If there are any, it has another digest."""
@@ -144,19 +154,20 @@ class Join:
         """Yield these samples: clip id and the first layer that lacks it. This reads the indexes of their parts."""
         for part in self.parts:
             if part.partial:
-                there = {layer: set(self.rows(part.files[layer]).keys) for layer in part.partial}
-                for key in part.keep_wanted(self.rows(part.base).keys):
+                there = {layer: set(self._read_keys(part.files[layer])) for layer in part.partial}
+                for key in part.keep_wanted(self._read_keys(part.base)):
                     lacking = [layer for layer in part.partial if key not in there[layer]]
-                    if lacking:
+                    if lacking and not self.gaps.has(key):
                         yield key, lacking[0]
 
     def rows(self, file: LayerFile, fields: Sequence[str] = ()) -> LayerRows:
-        """The clip ids of a tar, and where ``fields`` are in it.
+        """The clip ids of a tar as it is today, and where ``fields`` are in it.
 
         Raises :class:`DamageError` if the tar's index is not as it was written, and :class:`UserError` if the tar has no
         such field.
         """
-        data = self.files.read_index(file)
+        places = self.gaps.locate(file)
+        data, file = read_first(places, self.files.read_index), places[-1]
         name = self.files.name(index_of(file))
         try:
             rows = parse_rows(data, fields)
@@ -168,6 +179,14 @@ class Join:
             raise DamageError(f"{name}: it has {len(rows.keys)} samples, but the dataset lists {file.samples}")
         return rows
 
+    def list_samples(self, part: Part, rows: Mapping[str, LayerRows]) -> tuple[str, ...]:
+        """The wanted clip ids of ``part``, with gaps, that all these layers have."""
+        then = [LayerRows(self.gaps.restore(part.files[layer], each.keys), {}) for layer, each in rows.items()]
+        return part.keep_wanted(shared_keys(then))
+
+    def _read_keys(self, file: LayerFile) -> tuple[str, ...]:
+        return self.gaps.restore(file, self.rows(file).keys)
+
     def _count(self) -> "Join":
         """The join with the ``sizes`` of its parts."""
         sizes = [min(file.samples for file in part.files.values()) - part.skipped_count for part in self.parts]
@@ -177,7 +196,7 @@ class Join:
         return replace(self, sizes=tuple(sizes))
 
     def _count_in_indexes(self, part: Part) -> int:
-        return len(part.keep_wanted(shared_keys([self.rows(part.files[layer]) for layer in part.partial])))
+        return len(self.list_samples(part, {layer: self.rows(part.files[layer]) for layer in part.partial}))
 
 
 def shared_keys(layers: Sequence[LayerRows]) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """The samples that a reader skips. A run stores them, because the dataset may be reviewed before the run has ended."""
 
 from collections.abc import Mapping
+from itertools import filterfalse
 
 from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards._reading.join import Join
@@ -18,7 +19,12 @@ def to_skip(join: Join, *, leave_out: bool, begun: Stored | None) -> dict[int, s
     """
     if begun is not None and join.base in begun:
         return {int(part): clips for part, clips in begun[join.base].items()}
-    return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
+    if join.base == join.latest:
+        return join.files.left_out(dropped=begun is None, others=leave_out, replaced=join.is_revised)
+    # New blocks, and samples that a takedown has made doubtful, were not left out when it began.
+    now, parts = join.files.left_out(dropped=False, others=leave_out), (part.base.part for part in join.parts)
+    then = {part: " ".join(filterfalse(join.gaps.has, now.get(part, "").split())) for part in parts}
+    return {part: clips for part, clips in then.items() if clips}
 
 
 def stored(base: str, skipped: Mapping[int, str]) -> Stored:

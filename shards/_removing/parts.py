@@ -1,5 +1,6 @@
 """Prepares one part of a dataset without some clips, in all its layers. This may run on any node."""
 
+import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -8,10 +9,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.storage import read_bytes
 from faceloom.shards._format.stored_layer import StoredLayer, read_fragment
 from faceloom.shards._format.tracks import Span, without_tracks
-from faceloom.shards.dataset import DatasetRecord, LayerFile
-from faceloom.shards.layers import LayerRecord
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten, _Takedown
+from faceloom.shards.index import read_layer_file
+from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER
 
 
@@ -25,6 +28,8 @@ class Prepared:
     """The new tars, by layer."""
     ledger: dict[str, str] = field(default_factory=dict)
     """The sha256 of the new fragments, by layer."""
+    rewritten: list[_Rewritten] = field(default_factory=list)
+    """The same changes, for readers that have begun."""
 
 
 @dataclass(frozen=True)
@@ -55,4 +60,18 @@ class PartWriter:
                 made.files[layer.name], made.ledger[layer.name] = layer.write_part(self.out, part, stay, run)
             elif gone.any() or layer.name == BASE_LAYER:
                 made.ledger[layer.name] = layer.write_ledger(self.out, part, stay, run)
+            if record.complete and layer.name in made.ledger:
+                made.rewritten.append(_describe(layer, part, set(job[1]), made.files.get(layer.name)))
         return made
+
+
+def _describe(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _Rewritten:
+    """How ``layer`` changes when it loses the rows ``gone``, and perhaps gets a ``new`` tar."""
+    if layer.record.complete:
+        old, ledger = layer._files[part], layer.record.ledger[part]
+    else:  # it is being extended, and lists no files until that is done
+        old = read_layer_file(layer.root, part, layer.name)
+        ledger = hashlib.sha256(read_bytes(layer_ledger_path(layer.root, layer.name, part))).hexdigest()
+    keys = layer.rows["clip_id"].filter(pc.equal(layer.rows["outcome"], layer.done)).to_pylist()
+    rows = {_Takedown.hash_id(key): row for row, key in enumerate(keys) if key in gone}
+    return _Rewritten(part=part, layer=layer.name, ledger=ledger, tars=(old, new) if new else (), rows=rows)

@@ -21,7 +21,7 @@ from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale
 from faceloom.shards._format.decisions import write_decisions
 from faceloom.shards._format.inventory import forget_files, read_inventory, write_inventory
 from faceloom.shards._format.people import read_people, write_people
-from faceloom.shards._format.places import fragments
+from faceloom.shards._format.places import fragments, read_samples
 from faceloom.shards._format.receipts import Receipt, key_of, write_receipt
 from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.reviewed_people import as_found
@@ -53,6 +53,8 @@ from faceloom.shards.dataset import (
     DatasetRecord,
     LayerFile,
     ManifestSummary,
+    _Rewritten,
+    _Takedown,
     ledger_path,
 )
 from faceloom.shards.index import DamageError
@@ -71,6 +73,7 @@ def remove_clips(
     doubtful: Sequence[Lane] = (),
     reviewed: DecisionsLeft | None = None,
     survey: Survey | None = None,
+    withheld: Sequence[Lane] = (),
 ) -> Receipt:
     """Remove these rows of the ledger of ``root``, with their samples. Returns the receipt, with the files that changed.
 
@@ -78,14 +81,15 @@ def remove_clips(
     ``lanes`` go, too; the samples of any that has some must be among ``rows``. :class:`LostLanes` explains ``doubtful``.
     ``analysed`` are further clips that lose their stored analysis. ``reviewed`` is what stays of the reviewers' decisions.
     With a ``survey``, :func:`remove_strays` has run, and files that it trusts are not searched.
-    No run may be at work on the dataset. Until everything is prepared, nothing changes; then everything does.
+    Readers that have begun skip what is removed, and the samples of the lanes ``withheld``.
+    No run may be writing the dataset. Until everything is prepared, nothing changes; then everything does.
 
     Raises :class:`UserError` if the dataset is damaged where it would be rewritten, or cannot be written.
     """
     if survey is None:
         remove_strays(root, survey := Survey(root, thorough=True))
     with _explained(root):
-        return _Removal(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed)
+        return _Removal(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
 
 
 def remove_analysed(
@@ -221,11 +225,14 @@ class _Removal:
             self._gone[part].append(clip)
         self._heirs: dict[int, int] = {}
         """By part: how many clips lose their own row, and stay."""
+        self._rewritten: list[_Rewritten] = []
         self._record = survey.record
         self._in_work = self._record.in_work(self._root)
         """Differs from the record while clips are being added."""
 
-    def carry_out(self, receipt: Receipt, analysed: ByBlock, reviewed: DecisionsLeft | None) -> Receipt:
+    def carry_out(
+        self, receipt: Receipt, analysed: ByBlock, reviewed: DecisionsLeft | None, withheld: Sequence[Lane]
+    ) -> Receipt:
         record = self._record
         layers = [LayerRecord.load(self._root, name, record, may_lag=True) for name in layer_names(self._root)]
         changed = self._write_parts(layers)
@@ -238,6 +245,8 @@ class _Removal:
             **self._forget(record),
         }
         new = record.model_copy(update=update)._succeeding(record, "takedown")
+        if record.complete:
+            new = new.model_copy(update=self._tell_readers(withheld))
         for layer in layers:
             now = new.checksum if layer.base == record.checksum else layer.base
             layer.model_copy(update=changed[layer.layer].of(layer) | {"base": now}).save(self._next)
@@ -246,6 +255,7 @@ class _Removal:
             update = {
                 "manifest": self._summary(self._in_work.manifest),
                 "continues": continues,
+                "grown_from": {**new.grown_from, new.checksum: new.manifest.blocks},
                 **self._forget(self._in_work),
             }
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
@@ -254,6 +264,20 @@ class _Removal:
         prepare_without(self._survey, self._next, clips, self._lost)
         return _replace(self._root, record, new, receipt)
 
+    def _tell_readers(self, withheld: Sequence[Lane]) -> dict[str, object]:
+        """The fields of the new record by which a run that has begun goes on."""
+        record, tracks = self._record, pa.array({lane.track for lane in withheld}, pa.string())
+        # A repack spreads the samples of a track over its parts.
+        parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
+        samples = read_samples(self._root, sorted(self._survey.committed & parts))
+        ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
+        doubtful = tuple(sorted(map(_Takedown.hash_id, ids)))
+        done = _Takedown(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=doubtful)
+        return {
+            "grown_from": {**record.grown_from, done.base: record.manifest.blocks},
+            "removals": (*record.removals, done),
+        }
+
     def _forget(self, record: DatasetRecord) -> dict[str, object]:
         """The history in ``record``, without the rows that go. Revisions keep their numbers, which are part of ids."""
         gone = set(self._rows["clip_id"].to_pylist())
@@ -261,7 +285,6 @@ class _Removal:
             "revisions": tuple(each.without(gone) for each in record.revisions),
             "unlisted": record.unlisted and record.unlisted.without(gone),
             "restored": tuple(clip for clip in record.restored if clip not in gone),
-            "grown_from": {},
         }
 
     def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _Changed]:
@@ -275,6 +298,7 @@ class _Removal:
         for part, made in zip(parts, written, strict=True):
             self._lost.note(made.stretches, made.heirs)
             self._heirs[part] = len(made.heirs)
+            self._rewritten += made.rewritten
             for name, file in made.files.items():
                 changed[name].files[part] = file
             for name, sha256 in made.ledger.items():

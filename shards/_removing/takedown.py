@@ -224,14 +224,16 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             runs=each._runs,
         )
         remove_strays(each.root, each.survey)
-        if each.changes:
+        is_new = not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}
+        if each.changes or (each.doubts and is_new):  # open readers learn of doubts from the record
             doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
+            withheld = [doubt.lane for doubt in each.doubts]
             receipt = remove_clips(
-                each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed, each.survey
+                each.root, each.rows, receipt, each.analysed, each.lanes, doubtful, each.reviewed, each.survey, withheld
             )
         elif each.analysed or each.decisions:
             receipt = remove_analysed(each.root, each.analysed, receipt, each.reviewed, each.survey)
-        elif not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}:
+        elif is_new:
             write_receipt(each.root, receipt)
         else:
             continue

@@ -119,7 +119,7 @@ def test_no_derived_dataset_brings_them_back(root, tmp_path):
 
 
 @pytest.mark.parametrize("encoded_again", [False, True])
-def test_a_begun_run_keeps_its_order_until_a_takedown(root, encoded_again):
+def test_a_begun_run_keeps_its_order_and_outlives_a_takedown(root, encoded_again):
     def load(batches, state=None):
         fields = ["meta.json", "latents/video_moments.safetensors"]
         with faceloom.open(root).loader(fields, 1, state=state) as loader:
@@ -134,8 +134,9 @@ def test_a_begun_run_keeps_its_order_until_a_takedown(root, encoded_again):
     more, state = load(3, state)
     assert begun + more + load(4, state)[0] == whole
     take([root], Request(sources=("other.mp4",)))
-    with pytest.raises(UserError):
-        load(1, state)
+    stored = faceloom.open(root).samples(["clip_id"], scope="stored")["clip_id"].to_pylist()
+    for key, was in zip(load(4, state)[0], whole[5:], strict=True):
+        assert key == was if was in stored else key in stored
 
 
 def test_drops_and_names_hold_but_captions_and_keeps_do_not(root):

@@ -15,10 +15,11 @@ import torch
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend, BackendName, load_backend
+from faceloom.shards._reading.files import load_records
 from faceloom.shards._reading.skipped import Stored
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_record_path
-from faceloom.shards.loader import Loader
+from faceloom.shards.loader import Loader, _list_filled
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
@@ -62,7 +63,7 @@ class TrainingData:
         self.drawings = {"backend": made[0].backend, **made[0].landmarks.model_dump(mode="json")}
         """How the landmarks were drawn: the ``backend``, and the ``mode`` and ``style`` of a :class:`RenderConfig`."""
         self._preparer = _preparer(recipe, made[0])
-        self._shapes = _shapes(self.datasets[0], recipe)
+        self._shapes = _shapes(_list_filled(self.datasets)[0], recipe)
 
     def __len__(self) -> int:
         """The number of samples."""
@@ -103,17 +104,16 @@ class Batches:
     """An endless iterator over prepared batches, which a thread prepares in advance. Use it with ``with``, or close it.
 
     An error while reading or preparing a batch is raised when that batch is due, and again by every later call.
+    After a takedown, the waiting batches are prepared again.
     """
 
     def __init__(self, loader: Loader, prepare: Callable[[dict[str, Any]], Prepared], watch: InertWatch | None) -> None:
         self._loader = loader
         self._prepare = prepare
         self._watch = watch
-        self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_AHEAD)
         self._failure: BaseException | None = None
-        self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._work, name="prepare-batches", daemon=True)
-        self._thread.start()
+        self._consumed = loader._consumed
+        self._start()
 
     def __iter__(self) -> Iterator[Prepared]:
         return self
@@ -123,11 +123,19 @@ class Batches:
             raise RuntimeError("these batches are closed")
         if self._failure is not None:
             raise self._failure
-        ready = self._ready.get()
-        if isinstance(ready, BaseException):
-            self._failure = ready
-            raise ready
-        return ready
+        while not isinstance(ready := self._ready.get(), BaseException):
+            if self._gaps == self._loader._look():
+                self._consumed += self._loader._global_batch
+                return ready
+            self._stop()
+            if self._error is not None:  # it may have closed the loader
+                self._closing.clear()
+                ready = self._error
+                break
+            self._loader._rewind(self._consumed)
+            self._start()
+        self._failure = ready
+        raise ready
 
     @property
     def replaced(self) -> int:
@@ -136,12 +144,23 @@ class Batches:
 
     def close(self) -> None:
         """End the threads, and discard the batches that were prepared in advance."""
+        self._stop()
+        self._loader.close()
+
+    def _start(self) -> None:
+        self._gaps = self._loader._gaps
+        self._error: BaseException | None = None
+        self._ready: queue.Queue[Prepared | BaseException] = queue.Queue(maxsize=_AHEAD)
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._work, name="prepare-batches", daemon=True)
+        self._thread.start()
+
+    def _stop(self) -> None:
         self._closing.set()
         while self._thread.is_alive():
             with contextlib.suppress(queue.Empty):  # makes room for a waiting thread, which then sees that it must end
                 self._ready.get_nowait()
             self._thread.join(timeout=0.01)
-        self._loader.close()
 
     def __enter__(self) -> "Batches":
         return self
@@ -159,6 +178,7 @@ class Batches:
                 if self._closing.is_set():
                     return
         except BaseException as error:
+            self._error = error
             self._ready.put(error)
 
 
@@ -166,6 +186,7 @@ class HeldOut:
     """A held-out dataset, read by sample number: for losses and videos that can be compared within and between runs.
 
     Nothing is dropped, and the reference is the stored frame without noise, whatever ``recipe`` says for training.
+    Another sample stands in for one that was taken down.
     Raises :class:`UserError` as :class:`TrainingData` does.
     """
 
@@ -180,7 +201,7 @@ class HeldOut:
         if not len(self._dataset):
             raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
         self._preparer, self._render = _preparer(self.recipe, origin), origin.landmarks
-        self._shapes = _shapes(self._dataset, self.recipe)
+        self._shapes = _shapes(_list_filled([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:
         """The number of samples."""
@@ -188,8 +209,9 @@ class HeldOut:
 
     def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
         """These samples, with noise that depends on clip and ``timestep`` and is the same in every run with the same seed."""
-        raw: dict[str, Any] = {"__key__": [self._dataset.key(number) for number in numbers]}
-        raw |= {field: self._read(numbers, field) for field in self._fields}
+        samples = [self._dataset._read_or_other(number, self._read) for number in numbers]
+        raw: dict[str, Any] = {name: [each[name] for each in samples] for name in ("__key__", *self._fields)}
+        raw |= {name: torch.stack(raw[name]) for name in self._fields if name in self._dataset.arrays}
         draws = draw_held_out(self.recipe.seed, raw["__key__"], timestep, self._shapes)
         return self._preparer(raw, draws)
 
@@ -208,14 +230,16 @@ class HeldOut:
     def _reference_frame(self, number: int) -> int:
         return _get_reference_frame(self._dataset.read_file(number, "meta.json"), self._render)
 
-    def _read(self, numbers: Sequence[int], field: str) -> torch.Tensor | list[Any]:
-        if field not in self._dataset.arrays:
-            return [self._dataset.read_file(number, field) for number in numbers]
-        dtype, shape = self._dataset.arrays[field]
-        values = torch.empty((len(numbers), *shape), dtype=dtype)
-        for row, number in enumerate(numbers):
-            self._dataset.read_into(number, field, values[row])
-        return values
+    def _read(self, number: int) -> dict[str, Any]:
+        sample: dict[str, Any] = {"__key__": self._dataset.key(number)}
+        for field in self._fields:
+            if field in self._dataset.arrays:
+                dtype, shape = self._dataset.arrays[field]
+                sample[field] = torch.empty(shape, dtype=dtype)
+                self._dataset.read_into(number, field, sample[field])
+            else:
+                sample[field] = self._dataset.read_file(number, field)
+        return sample
 
 
 @dataclass(frozen=True)
@@ -244,8 +268,8 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
 
     Comparing the codec's ``weights`` may download them.
     """
-    base = DatasetRecord.load(root)
-    layer = LayerRecord.load(root, recipe.data.layer, base, may_lag=True)  # the reader knows whether it may
+    base, layers, _ = load_records(str(root), [recipe.data.layer])  # the reader knows whether the layer may lag
+    layer = layers[recipe.data.layer]
     if not {"layout", "codec_fingerprint"} <= layer.config.keys():
         raise UserError(
             f"layer {layer.layer!r} of {root} does not say how it was made; encode it again as another layer"
