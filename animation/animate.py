@@ -148,7 +148,8 @@ def prepare(
     fps = min(config.fps or model.fps, model.fps)
     driving = read_driving_video(pair.driving, fps, reader, lambda done, of: report(FINDING, done, of))
     inertia = model.inertia if config.inertia is None else config.inertia
-    points_px, held = drive(portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils)
+    travels = _has_trait(model, "travels")
+    points_px, held = drive(portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, travels)
     notes = [*portrait.notes, *([driving.note] if driving.note else [])]
     if held:
         notes.append(
@@ -188,6 +189,8 @@ def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report:
         seams=config.seams,
         on_step=lambda done, of: report(ANIMATING, done, of),
     )
+    if _has_trait(model, "ignores_bars"):
+        frames = _blacken_bars(frames, *portrait.window.valid_x0x1)
     if config.fps is not None and config.fps > driving.fps:
         frames = interpolated(frames, places(driving, config.fps))
         driving = at_rate(driving, config.fps)
@@ -214,3 +217,13 @@ def _animate(prepared: Prepared, model: Animator, config: AnimateConfig, report:
         took_s=time.monotonic() - began,
         notes=prepared.notes,
     )
+
+
+def _has_trait(model: InputFormat, name: str) -> bool:
+    """A switch of :class:`faceloom.animation.checkpoint.TrainedOn`, which a user's own model need not have."""
+    return bool(getattr(getattr(model, "trained_on", model), name, False))
+
+
+def _blacken_bars(frames: Iterator[NDArray[np.uint8]], x0: int, x1: int) -> Iterator[NDArray[np.uint8]]:
+    for frame in frames:
+        yield np.pad(frame[:, x0:x1], ((0, 0), (x0, frame.shape[1] - x1), (0, 0)))

@@ -52,11 +52,13 @@ class AnimateConfig(Section):
     """How the windows of a long video are joined. ``faded``: their shared frames are cross-faded. ``release``: as in
     SkyReels-A1's own inference, without its frame interpolation."""
     motion: Motion = "relative"
-    """``relative``: put the expression and head rotation of the driving video on the portrait. ``self``: use the landmarks of
+    """``relative``: put the expression and head rotation of the driving video on the portrait; for a model trained in the
+    landmark mode ``first``, also the head's changes of place and size. ``self``: use the landmarks of
     the driving video as they are."""
     inertia: float | None = Field(None, ge=0, lt=1, exclude_if=lambda inertia: inertia is None)
     """Smoothing of the head's rotation, with SMIRK's landmarks: the share that each frame takes from the one before. By
-    default, 0.3 for SkyReels-A1's release, as in its own inference, and 0 for other checkpoints."""
+    default, 0.3 for SkyReels-A1's release, as in its own inference, and 0 for other checkpoints and for adapters
+    trained in the landmark mode ``first``."""
     landmarks: BackendName | None = None
     """``mediapipe`` or ``smirk``. By default, the backend that the checkpoint was trained with."""
     portrait: PortraitConfig = PortraitConfig()

@@ -47,6 +47,13 @@ class TrainedOn:
     """How much the head rotation of SMIRK's landmarks was smoothed; see :attr:`AnimateConfig.inertia`."""
     robust_pupils: bool = False
     """Whether SMIRK's pupils were placed with :func:`faceloom.landmarks.smirk_backend.carry_robustly`."""
+    ignores_bars: bool = False
+    """Whether black bars had no weight in the loss, so that the model may draw anything there."""
+
+    @property
+    def travels(self) -> bool:
+        """Whether the drawn head starts at the portrait's, and then changes place and size like the driving one."""
+        return self.render.mode == "first"
 
     @property
     def style(self) -> str:
@@ -173,6 +180,9 @@ def _with_adapter(found: Found, adapter: str | Path) -> Found:
         )
     base, adapted = found.trained_on, _read_record(folder / EXPORT_RECORD)
     trained_on = replace(base, layout=adapted.layout, backend=adapted.backend, render=adapted.render, fps=adapted.fps)
+    if adapted.travels:  # it has learned drawings without the release's corrections
+        trained_on = replace(trained_on, inertia=0.0, robust_pupils=False)
+    trained_on = replace(trained_on, ignores_bars=base.ignores_bars or adapted.ignores_bars)
     return replace(found, trained_on=trained_on, adapter=folder)
 
 
@@ -222,6 +232,7 @@ def _read_record(path: Path) -> TrainedOn:
         config = TrainConfig.model_validate(record["config"])
         drawings = dict(record["drawings"])
         backend = drawings.pop("backend")
+        is_like_release = bool(record.get(_FROM_RELEASE)) and drawings.get("mode") != "first"
         return TrainedOn(
             layout=config.data.layout,
             backend=backend,
@@ -230,8 +241,9 @@ def _read_record(path: Path) -> TrainedOn:
             face_tokens=config.data.face_tokens,
             shrink=config.data.shrink if config.codec.codec == "pixels" else 1,
             fps=int(record["fps"]),
-            inertia=RELEASE.inertia if record.get(_FROM_RELEASE) else 0.0,
-            robust_pupils=bool(record.get(_FROM_RELEASE)),
+            inertia=RELEASE.inertia if is_like_release else 0.0,
+            robust_pupils=is_like_release,
+            ignores_bars=config.weight.variant == "landmarks",
         )
     except (ValidationError, KeyError, TypeError, ValueError) as error:
         raise UserError(

@@ -128,13 +128,15 @@ def drive(
     motion: Motion,
     inertia: float = 0.0,
     robust_pupils: bool = False,
+    travels: bool = False,
 ) -> tuple[NDArray[np.float32], int]:
     """Put the motion of the driving video on the portrait. Returns its landmarks, and how many frames hold still.
 
     The landmarks are float32 [T, 478, 2] in px of the canvas. In gaps that are too long to fill, a frame repeats the last
     landmarks before it, or at the beginning the first ones after it. ``inertia`` smooths the rotation of SMIRK's head
     (:meth:`faceloom.landmarks.smirk_motion.SmirkMotion.steadied`). ``robust_pupils`` places SMIRK's pupils with
-    :func:`faceloom.landmarks.smirk_backend.carry_robustly`. Raises :class:`UserError` if ``motion`` is ``self`` and the
+    :func:`faceloom.landmarks.smirk_backend.carry_robustly`. If the head ``travels``, ``relative`` also transfers its changes
+    of place and size. Raises :class:`UserError` if ``motion`` is ``self`` and the
     portrait does not have the aspect ratio of the driving video.
     """
     record = driving.record
@@ -150,9 +152,45 @@ def drive(
     px = np.empty_like(points)
     for piece in pieces(len(points)):
         px[piece] = portrait.in_canvas(points[shown[piece]])
+    if travels and motion == "relative":
+        _add_travel(px, record, shown, backend, portrait.window.valid_x0x1)
     if record.smirk is not None and robust_pupils:
         _place_pupils(px, record, shown)
     return px, int((~seen).sum())
+
+
+def _add_travel(
+    points_px: NDArray[np.float32],
+    record: LandmarkRecord,
+    shown: NDArray[np.intp],
+    backend: Backend,
+    columns: tuple[int, int],
+) -> None:
+    """Move and scale the heads ``points_px`` [T, 478, 2], which turn in place, as frames ``shown`` [T] of ``record`` do.
+
+    The travel is what the driving face loses when it is put on its own first frame. It is measured in sizes of the face, and
+    stops at the edges of the picture, which fills ``columns`` of the canvas.
+    """
+    size, first = (record.width, record.height), record.frames(slice(shown[0], shown[0] + 1))
+    true_centre, true_radius = _locate(backend.own(record), shown, size)
+    held_centre, held_radius = _locate(backend.onto(record, first), shown, size)
+    centre, radius = _locate(points_px, np.arange(len(shown)), (1, 1))
+    moved = centre + (true_centre - held_centre) * radius[0] / held_radius[0]
+    low, high = np.array([columns[0], 0]) + radius[0], np.array([columns[1], HEIGHT]) - radius[0]
+    points_px -= centre[:, None]
+    points_px *= (true_radius / held_radius)[:, None]
+    points_px += moved.clip(np.minimum(low, centre), np.maximum(high, centre))[:, None]
+
+
+def _locate(
+    points: NDArray[np.float32], shown: NDArray[np.intp], size: tuple[int, int]
+) -> tuple[np.ndarray, np.ndarray]:
+    """Centre [T, 2] and root mean square radius [T, 1] of the known ``points[shown] * size``."""
+    centre, radius = np.empty((len(shown), 2)), np.empty((len(shown), 1))
+    for piece in pieces(len(shown)):
+        px = points[shown[piece]] * size
+        centre[piece], radius[piece, 0] = np.nanmean(px, axis=1), np.sqrt(np.nanvar(px, axis=1).sum(axis=1))
+    return centre, radius
 
 
 def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, shown: NDArray[np.intp]) -> None:

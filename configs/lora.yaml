@@ -4,7 +4,7 @@
 extends: skyreels_a1
 encode:
   landmarks:
-    mode: animate                # what the release gets at inference: a head that begins in the portrait's pose and turns in place
+    mode: first                  # frame 0 is the portrait, as in `faceloom animate`, and each face is drawn where it is
 train:
   model:
     init: Skywork/SkyReels-A1

@@ -103,13 +103,17 @@ Layout = Literal["contiguous49", "ref1+48"]
 class RenderConfig(Section):
     """How landmarks are drawn before they are encoded."""
 
-    mode: Literal["self", "relative", "animate"] = "self"
-    """``self``: each frame's face where it is. ``relative``: the motion of the face applied to the sample's own reference
-    frame, whose head position and size are kept. ``animate``: the same with frame 0 as the reference, so that video and
-    drawings begin in the reference's pose, as when a portrait is animated."""
+    mode: Literal["self", "first", "relative", "animate"] = "self"
+    """``self``: each frame's face where it is. ``first``: the same with frame 0 as the reference, as when a portrait is
+    animated. ``relative``: the motion of the face applied to the sample's own reference frame, whose head position and size
+    are kept. ``animate``: the same with frame 0 as the reference. The last two draw beside a face that moves."""
     style: Literal["a1_3d", "a1_2d", "fye"] = "a1_3d"
     """Drawing style. ``a1_3d``: SkyReels-A1's for the driving video. ``a1_2d``: its style for the portrait. ``fye``: the
     style of Follow-Your-Emoji."""
+
+    @property
+    def _starts_at_reference(self) -> bool:
+        return self.mode in ("first", "animate")
 
 
 class EncodeRunConfig(WorkersConfig):
@@ -184,8 +188,8 @@ class ReferenceConfig(Section):
     """The reference image: the picture to be animated."""
 
     frame: Literal["stored", "first", "random_in_clip"] = "stored"
-    """``stored``: the frame whose moments the layer holds; curation chose it at random, but in the landmark mode ``animate``
-    it is frame 0. ``first``: frame 0.
+    """``stored``: the frame whose moments the layer holds; curation chose it at random, but in the landmark modes ``first``
+    and ``animate`` it is frame 0. ``first``: frame 0.
     ``random_in_clip``: a new random frame each time the sample is seen. The last two decode the sample's video
     during training. A sample holds only its 49 frames, so the reference cannot come from elsewhere in the track."""
     noise: bool = False
@@ -203,13 +207,20 @@ class ReferenceConfig(Section):
 class WeightConfig(Section):
     """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards._reading.motion_weight.motion_weight`."""
 
-    variant: Variant = "norm"
+    variant: Literal[Variant, "landmarks"] = "norm"
     """How optical flow is scaled before Eq. 7 turns it into a weight. ``norm``: by its 99.5th percentile in the clip.
     ``norm_frame``: by the maximum of each latent frame. ``literal``: not at all, as Eq. 7 is printed; every weight is then 1.
-    ``delta``: as ``norm``, with δ = 1. ``face``: as ``delta``, but only on the face."""
+    ``delta``: as ``norm``, with δ = 1. ``face``: as ``delta``, but only on the face. ``landmarks`` needs no flow: mouth and
+    eyes count 20 times as much as the rest, and black bars not at all."""
     delta: float | None = Field(None, gt=0, le=1)
     """δ of Eq. 7: weights range from 1 to 1 + δ. Default: 0.5 as in the paper, but 1 for the variants ``delta`` and ``face``.
     """
+
+    @model_validator(mode="after")
+    def _check_delta(self) -> "WeightConfig":
+        if self.variant == "landmarks" and self.delta is not None:
+            raise ValueError("the variant landmarks has no delta; leave it out")
+        return self
 
 
 class ParallelConfig(Section):

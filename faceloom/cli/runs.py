@@ -166,7 +166,13 @@ def _encode(
     from faceloom.shards._contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.training.config import EncodeConfig
-    from faceloom.training.encoding.display import next_command, outcome_lines, plan_table, stand_in_note
+    from faceloom.training.encoding.display import (
+        _describe_kept,
+        next_command,
+        outcome_lines,
+        plan_table,
+        stand_in_note,
+    )
     from faceloom.training.encoding.ledger import read_outcomes
     from faceloom.training.encoding.plan import pool_size, prepare
     from faceloom.training.encoding.run import EncodeRunner
@@ -180,10 +186,8 @@ def _encode(
     prepared = prepare(settings, dataset, layer)
     if note := SampleTable(dataset, prepared.base).training_note():
         console.print(f"note: {note}; all are encoded, since that can change", highlight=False, soft_wrap=True)
-    if prepared.config.layout != settings.layout:
-        told = f"note: layer {layer} was begun with layout={prepared.config.layout}, which still applies to it; for "
-        told += f"{settings.layout}, encode a layer with another name: --layer latents-NAME"
-        console.print(told, highlight=False, soft_wrap=True)
+    for note in _describe_kept(prepared, settings):
+        console.print(f"note: {note}", highlight=False, soft_wrap=True)
     if prepared.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
     else:

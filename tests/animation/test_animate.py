@@ -1,15 +1,19 @@
 from dataclasses import replace
 
 import av
+import cv2
 import numpy as np
 import pytest
 import torch
 
 from faceloom.animation.animate import ANIMATING, FINDING, Pair, animate, prepare
 from faceloom.animation.animate_config import AnimateConfig
+from faceloom.animation.checkpoint import RELEASE
+from faceloom.config import load
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.errors import UserError
 from faceloom.shards.video import decode_video
+from faceloom.training.config import EncodeConfig
 from tests import videos
 from tests.animation.conftest import Inverting
 from tests.videos import write_image
@@ -139,3 +143,38 @@ def test_a_result_never_takes_the_place_of_what_it_is_made_from(pair, reader, tm
         prepare(replace(pair, side_by_side=pair.out), Inverting(), reader, QUICK)
     with pytest.raises(UserError, match="no such folder; name a file in an existing folder with --side-by-side"):
         prepare(replace(pair, side_by_side=tmp_path / "absent/x.mp4"), Inverting(), reader, QUICK)
+
+
+def test_an_adapter_gets_a_head_that_travels_like_the_driving_one_within_the_picture(man, reader, tmp_path):
+    def place(scale, x_px, size=(432, 288)):
+        return cv2.warpAffine(man[0], np.array([[scale, 0, x_px], [0, scale, 0]], float), size)
+
+    driving = videos.write(tmp_path / "walk.mp4", [place(1.6 + 0.04 * t, 8 * t) for t in range(10)], rate=12)
+    adapted = replace(RELEASE, render=load(EncodeConfig, "lora").landmarks)
+
+    def draw(picture, model=adapted):
+        made = prepare(
+            Pair(write_image(tmp_path / "p.png", picture), driving, tmp_path / "o.mp4"), model, reader, QUICK
+        )
+        return made.drawings._points_px, made.portrait.in_canvas(made.driving.record.points)
+
+    def measure_way(points):
+        return np.ptp(points[..., 0].mean(axis=1))
+
+    drawn, true = draw(place(1.6, 0))
+    assert measure_way(true) > 150
+    assert np.linalg.norm(drawn - true, axis=-1).mean(axis=1).max() < 5
+    assert measure_way(draw(place(1.6, 0), RELEASE)[0]) < 10
+    assert measure_way(draw(place(2.4, -80))[0]) == pytest.approx(1.5 * measure_way(true), rel=0.1)
+    assert draw(place(1.6, 220))[0][..., 0].mean(axis=1).max() < 690
+
+
+@pytest.mark.parametrize("ignores_bars", [False, True])
+def test_bars_that_a_model_never_learned_are_black(pair, man, reader, tmp_path, ignores_bars):
+    model = Inverting()
+    model.trained_on = replace(RELEASE, ignores_bars=ignores_bars)
+    pair = Pair(write_image(tmp_path / "upright.png", man[0][:, 30:140]), pair.driving, tmp_path / "out.mp4")
+    animate(prepare(pair, model, reader, QUICK), model, QUICK)
+    frames = decode_video(pair.out.read_bytes())
+    assert (frames[:, :, np.r_[:150, 570:720]].max() < 5) == ignores_bars
+    assert frames[:, :, 200:520].mean() > 50

@@ -174,9 +174,24 @@ def test_an_adapter_keeps_the_smoothing_of_the_release(alone, job, base, tmp_pat
     assert [(each.inertia, each.robust_pupils) for each in found] == [(0.3, True), (0.3, True), (0, False)]
 
 
-def test_an_adapter_trains_on_the_head_that_animate_draws_onto_frame_0(job, tmp_path):
+def test_an_adapter_that_learned_true_places_gets_no_smoothing(alone, base, tmp_path):
+    for name in ("adapter", "merged"):
+        path = shutil.copytree(alone / name, tmp_path / name) / EXPORT_RECORD
+        record = json.loads(path.read_text()) | {"from_release": True}
+        record["drawings"]["mode"] = load(EncodeConfig, "lora").landmarks.mode
+        record["config"]["weight"]["variant"] = "landmarks"
+        path.write_text(json.dumps(record))
+    release = save_release(tmp_path / "release")
+    for found in (find_checkpoint(release, adapter=tmp_path / "adapter"), find_checkpoint(tmp_path / "merged")):
+        each = found.trained_on
+        assert (each.inertia, each.robust_pupils, each.travels, each.ignores_bars) == (0, False, True, True)
+
+
+@pytest.mark.parametrize("earlier", [[], ["landmarks.mode=animate"]])
+def test_an_adapter_trains_on_frame_0_and_true_places_unless_its_layer_is_older(job, tmp_path, earlier):
     write_base(root := tmp_path / "data", [(True,)])
-    add_latents(root, config=load(EncodeConfig, "lora", ["codec.codec=pixels", "run.gpus=0"]))
+    add_latents(root, config=load(EncodeConfig, "lora", ["codec.codec=pixels", "run.gpus=0", *earlier]))
+    assert prepare(load(EncodeConfig, "lora", ["codec.codec=pixels", "run.gpus=0"]), root).finished
     config = job(tmp_path, "data.shrink=1", "reference.noise=true").config
     recipe = Recipe(config.data, config.codec, config.reference, config.weight, "rendered")
     sample, validation = sample_of(0), HeldOut(root, recipe)
@@ -189,7 +204,7 @@ def test_an_adapter_trains_on_the_head_that_animate_draws_onto_frame_0(job, tmp_
 
     portrait = SimpleNamespace(record=record.frames(slice(1)), in_canvas=in_canvas)
     points, _ = drive(portrait, SimpleNamespace(record=record), load_backend("mediapipe", ""), "relative")
-    drawn = Drawings(points, "a1_3d")[1:]
+    drawn = Drawings(points if earlier else in_canvas(record.points), "a1_3d")[1:]
     assert drawn.any()
     assert (batch.renders[0, 1 : len(points)].numpy() == drawn).all()
     assert (batch.reference_pixels[0].numpy() == frames[0]).all()

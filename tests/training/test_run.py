@@ -31,7 +31,7 @@ from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.s3 import BUCKET, Endpoint
 from tests.shards.decided import decide, undo
-from tests.training.datasets import add_latents, clip, write_base
+from tests.training.datasets import add_latents, clip, sample_of, write_base
 from tests.training.processes import run_ranks
 from tests.waiting import reserved_port
 
@@ -368,3 +368,14 @@ def test_a_run_is_not_resumed_with_other_samples(pair: Path, tmp_path: Path) -> 
     write_base(root, [(True, False), (True, True)])
     with pytest.raises(UserError, match=r"holds another run; the differences are:\n  samples: \w+ → \w+\n"):
         train(job(add_latents(root), pair / "halted", resume=True))
+
+
+def test_the_weight_by_landmarks_needs_no_flow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bare = {name: value for name, value in sample_of(0).items() if not name.startswith("flow")}
+    monkeypatch.setattr("tests.training.datasets.sample_of", lambda _: bare)
+    base = write_base(root := tmp_path / "data", [(True,)])
+    base.model_copy(update={"config": base.config | {"flow": {"model": "none"}}}).save(root)
+    assert train(
+        job(add_latents(root), tmp_path / "run", stages=[MOTION | {"steps": 1}], weight={"variant": "landmarks"})
+    )
+    assert metrics(tmp_path / "run")[1]["weight/mean"] > 1

@@ -61,12 +61,12 @@ def other_drawings_note(base: Path, drawings: Mapping[str, str]) -> str | None:
 
 def describe_mode(mode: str) -> str | None:
     """Say what is wrong with training an adapter on landmarks of ``mode``, if anything."""
-    if mode == "animate":
+    if mode == "first":
         return None
+    fault = "do not begin in the portrait's pose" if mode == "self" else "lie beside a face that moves"
     return (
-        f"the adapter learns landmarks of mode {mode}, but is animated with a head that begins in the portrait's pose and "
-        "stays in its place; to train on that, encode with --config lora --layer latents-lora, and start a new run with "
-        "--set data.layer=latents-lora"
+        f"the adapter learns landmarks of mode {mode}, which {fault}; encode with --config lora --layer latents-first, and "
+        "start a new run with --set data.layer=latents-first"
     )
 
 

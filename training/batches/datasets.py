@@ -283,7 +283,7 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
             f"layer {layer.layer!r} of {root} has the layout {layout}, but data.layout is {recipe.data.layout}; set it to "
             f"{layout}, or encode another layer with --set layout={recipe.data.layout} and name it in data.layer"
         )
-    _check_flow_and_tokens(root, base, recipe.data.face_tokens)
+    _check_flow_and_tokens(root, base, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
     return _LayerOrigin(
         backend=base.config.get("landmarks", {}).get("backend", "mediapipe"),
         landmarks=RenderConfig.model_validate(layer.config["landmarks"]),
@@ -291,13 +291,13 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
     )
 
 
-def _check_flow_and_tokens(root: Path, base: DatasetRecord, wanted: str) -> None:
+def _check_flow_and_tokens(root: Path, base: DatasetRecord, wanted: str, needs_flow: bool) -> None:
     """Raise :class:`UserError` unless the dataset has flow and the ``wanted`` tokens. It names one command for both."""
 
     def added(layer: str) -> bool:
         return layer_record_path(root, layer).exists()
 
-    no_flow = base.config.get("flow", {}).get("model") == "none" and not added(FLOW_LAYER)
+    no_flow = needs_flow and base.config.get("flow", {}).get("model") == "none" and not added(FLOW_LAYER)
     encoder = base.config.get("face", {}).get("encoder")
     if encoder != wanted and added(TOKENS_LAYER):
         encoder = "siglip"
@@ -355,11 +355,11 @@ def _check_shrink(recipe: Recipe) -> None:
 
 def _with_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     """``recipe`` with the layout of the layer. Raises :class:`UserError` if its reference frame is not in that layout."""
-    if origin.landmarks.mode == "animate":
+    if origin.landmarks._starts_at_reference:
         if recipe.reference.frame == "random_in_clip":
             raise UserError(
-                f"the landmarks of layer {recipe.data.layer!r} are drawn onto frame 0, because its mode is animate, but "
-                "reference.frame is random_in_clip; leave reference.frame out"
+                f"the landmarks of layer {recipe.data.layer!r} start at the reference, because its mode is "
+                f"{origin.landmarks.mode}, but reference.frame is random_in_clip; leave reference.frame out"
             )
         if recipe.reference.noise:  # reference.jpg is another frame
             recipe = replace(recipe, reference=recipe.reference.model_copy(update={"frame": "first"}))

@@ -130,7 +130,7 @@ class Preparer:
 def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     """The fields to open a dataset with, if its landmarks were recorded for ``backend``."""
     latents = ["video_moments"]
-    base = ["meta.json", "flow.npy", "face_tokens.npy"]
+    base = ["meta.json", "landmarks.u16.npy" if recipe.weight.variant == "landmarks" else "flow.npy", "face_tokens.npy"]
     if recipe.landmarks == "cached":
         latents.append("landmark_latents")
     else:

@@ -63,3 +63,16 @@ def next_command(plan: EncodePlan) -> str:
 def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
     """How many samples were encoded, and the first of those that failed."""
     return summary_lines(plan.dataset, plan.record.layer, outcomes)
+
+
+def _describe_kept(plan: EncodePlan, asked: EncodeConfig) -> Iterator[str]:
+    """A note for each setting that the layer keeps from its start, against what was ``asked``."""
+    for key, kept, other in (
+        ("layout", plan.config.layout, asked.layout),
+        ("landmarks.mode", plan.config.landmarks.mode, asked.landmarks.mode),
+    ):
+        if kept != other:
+            yield (
+                f"layer {plan.record.layer} was begun with {key}={kept}, which still applies to it; for {other}, encode a "
+                "layer with another name: --layer latents-NAME"
+            )

@@ -29,7 +29,7 @@ REFERENCE_STYLE = "a1_2d"
 
 def _get_reference_frame(meta: Mapping[str, Any], config: RenderConfig) -> int:
     """The frame of a sample that stands for the portrait."""
-    return 0 if config.mode == "animate" else int(meta["reference_frame"])
+    return 0 if config._starts_at_reference else int(meta["reference_frame"])
 
 
 def draw_landmarks(
@@ -48,7 +48,7 @@ def draw_landmarks(
     record = record_of(fields)
     frame = _get_reference_frame(meta, config)
     reference = record.frames(slice(frame, frame + 1))
-    points = backend.own(record) if config.mode == "self" else backend.onto(record, reference)
+    points = backend.own(record) if config.mode in ("self", "first") else backend.onto(record, reference)
 
     def in_crop(normalised: np.ndarray) -> np.ndarray:
         return to_crop(normalised, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))

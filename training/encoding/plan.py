@@ -90,10 +90,10 @@ def as_begun(config: EncodeConfig, tree: Mapping[str, Any]) -> EncodeConfig:
     """``config`` for going on with the layer whose record has the configuration ``tree``.
 
     Layers that an earlier release made with the packaged configuration ``skyreels_a1`` have the layout ``contiguous49``, and
-    with ``lora`` the mode ``self``. They keep both, unless the user has set others.
+    with ``lora`` the mode ``self`` or ``animate``. They keep both, unless the user has set others.
     """
     mode = tree.get("landmarks", {}).get("mode")
-    if "mode" not in config.landmarks.model_fields_set and mode in ("self", "animate"):
+    if "mode" not in config.landmarks.model_fields_set and mode in ("self", "first", "animate"):
         config = config.model_copy(update={"landmarks": config.landmarks.model_copy(update={"mode": mode})})
     released: Layout = "contiguous49"
     if "layout" in config.model_fields_set or tree.get("layout") != released:

@@ -7,6 +7,7 @@ import pytest
 import torch
 
 from faceloom.landmarks.record import quantise
+from faceloom.landmarks.topology import EYES
 from faceloom.shards._reading.motion_weight import face_region, motion_weight
 from faceloom.training.batches.loss_weight import InertWatch, sample_weight
 from faceloom.training.config import WeightConfig
@@ -94,3 +95,22 @@ def test_few_cells_above_1_are_nothing_to_speak_of(caplog: pytest.LogCaptureFixt
     for share in (0.0, 0.0, 0.001, *[0.0] * 500):
         watch.see(1, share)
     assert not caplog.messages
+
+
+def test_landmarks_weigh_mouth_and_closed_eyes_without_flow_and_bars_not_at_all() -> None:
+    points = np.zeros((49, 478, 3))
+    points[..., :2] = (360, 320)
+    points[:, [61, 291, 0, 17], :2] = [(320, 320), (400, 320), (360, 296), (360, 344)]
+    points[:, 10, :2] = (360, 80)  # the forehead
+    for eye, x in zip(EYES, (280, 400), strict=True):
+        points[:, eye.contour, :2] = np.linspace((x, 204), (x + 40, 204), 16)
+    points[25:, :, 0] += 96
+    meta = fields(45)["meta.json"] | {"valid_x0x1": [124, 600], "flow": None}
+    sample = {"landmarks.u16.npy": quantise(points / (720, 480, 1)), "meta.json": meta}
+    weight = sample_weight(sample, WeightConfig(variant="landmarks"), "contiguous49").weight
+    assert weight.mean() == pytest.approx(1)
+    weight /= weight[0, 0, 45]
+    assert weight[1, [40, 25, 25, 25, 10], [45, 37, 52, 45, 45]] == pytest.approx([20, 20, 20, 1, 1])
+    assert weight[8, 40, [45, 57]] == pytest.approx([1, 20])
+    assert weight[1, 0] == pytest.approx([0] * 15 + [0.5] + [1] * 59 + [0] * 15)
+    assert not weight[12].any()
