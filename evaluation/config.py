@@ -13,6 +13,8 @@ class EvaluateConfig(Section):
 
     part: ClassVar[str | None] = "evaluate"
 
+    held_out_samples: int = Field(64, ge=1)
+    """Most samples that ``--held-out`` takes: those with the lowest ids, which is a random choice that repeats."""
     max_offset: int = Field(2, ge=0)
     """Frames by which a result may lag or lead its driving video without penalty."""
     similarity_frames: int = Field(16, ge=1)

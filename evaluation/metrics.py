@@ -42,6 +42,7 @@ _TABLE = (
     Metric("lip_gap_correlation", "v2", "-1..1", _HIGHER, 1.0, "Pearson correlation with the driving video's lip gap"),
     Metric("flicker", "v2", "levels", _LOWER, None, "change of the face's luma that motion does not explain"),
     Metric("flicker_excess", "v2", "levels", _LOWER, 0.0, "flicker minus that of the driving video"),
+    Metric("identity_distance", "v2", "", _LOWER, 0.0, "mean distance of dlib's face embeddings to the reference"),
     Metric(
         *("facesim_arc", "v2", "-1..1", _HIGHER, 1.0, "mean cosine of ArcFace embeddings with the reference"),
         needs=("arcface",),

@@ -1,9 +1,10 @@
-"""The networks that the user may supply: which are present, and what is missing for a metric."""
+"""The networks of the metrics, most of which the user supplies: which are present, and what is missing for a metric."""
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from faceloom.curation._networks.dlib_resnet import DLIB_FILE, DlibResnet
 from faceloom.curation._vision.recognition import Recogniser
 from faceloom.evaluation.metrics import Metric
 from faceloom.evaluation.scrfd import Scrfd
@@ -25,6 +26,7 @@ class Networks:
     curricularface: "CurricularFace | None" = None
     inception: "Inception | None" = None
     openpose: "OpenPose | None" = None
+    dlib: DlibResnet | None = None
 
 
 def present(metrics: Iterable[Metric]) -> set[str]:
@@ -35,6 +37,8 @@ def present(metrics: Iterable[Metric]) -> set[str]:
 
 def why_absent(metric: Metric, available: Collection[str]) -> str:
     """Which files are missing for a metric, and where to put them. Empty if none are."""
+    if metric.name == "identity_distance" and DLIB_FILE not in available:
+        return f"needs dlib's network; run: faceloom models fetch {DLIB_FILE}"
     missing = [models.user_files()[name] for name in metric.needs if name not in available]
     if not missing:
         return ""
@@ -44,18 +48,21 @@ def why_absent(metric: Metric, available: Collection[str]) -> str:
 
 def load_networks(available: Collection[str], device: Device) -> Networks:
     """Load the networks ``available``, named as in ``models.toml``. Raises :class:`UserError` if a file cannot be loaded."""
-    if not available:
-        return Networks()
+    dlib = DlibResnet(models.model_path(DLIB_FILE, "faceloom evaluate")) if DLIB_FILE in available else None
+    supplied = set(available) - {DLIB_FILE}
+    if not supplied:
+        return Networks(dlib=dlib)
     from faceloom.evaluation.curricular import CurricularFace
     from faceloom.evaluation.inception import Inception
     from faceloom.evaluation.openpose import OpenPose
 
     place = torch_device(device, "device")
-    path = {name: models.user_path(name, "faceloom evaluate") for name in available}
+    path = {name: models.user_path(name, "faceloom evaluate") for name in supplied}
     return Networks(
         scrfd=Scrfd(path["scrfd"]) if "scrfd" in path else None,
         arcface=Recogniser("arcface", path["arcface"], "faceloom evaluate") if "arcface" in path else None,
         curricularface=CurricularFace(path["curricularface"], place) if "curricularface" in path else None,
         inception=Inception(path["inception"], place) if "inception" in path else None,
         openpose=OpenPose(path["openpose-body"], place) if "openpose-body" in path else None,
+        dlib=dlib,
     )

@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 import faceloom
+from faceloom.curation._networks.dlib_resnet import DLIB_FILE
 from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.legacy import counts_in_the_mean
@@ -162,4 +163,7 @@ def _over_videos(metric: Metric, evaluation: Evaluation) -> dict[str, Any]:
 def _models(evaluation: Evaluation) -> Mapping[str, str]:
     """The sha256 of every model that was used."""
     used = {name: file_sha256(user_path(name, "faceloom evaluate")) for name in sorted(present(evaluation.metrics))}
+    distances = (report.measures.get("identity_distance") for report in evaluation.reports)
+    if any(each is not None and each.value is not None for each in distances):
+        used[DLIB_FILE] = sha256_of(DLIB_FILE)
     return {"face_landmarker": sha256_of("face_landmarker"), **used}

@@ -1,11 +1,13 @@
-"""How much the person in a result looks like the reference, according to recognition networks that the user supplies."""
+"""How much the person in a result looks like the reference, according to recognition networks."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation._networks.dlib_resnet import DlibResnet
 from faceloom.evaluation.footage import Frame
 from faceloom.evaluation.measure import Measure
 
@@ -24,10 +26,25 @@ def face_similarity(network: Embedder, reference: Frame | None, faces: Sequence[
     ``looked_at`` is the number of frames in which faces were searched. Unlike :func:`faceloom.evaluation.legacy.similarity`,
     negative cosines are not raised to 0.
     """
+    return _compare(network.embed_aligned, np.dot, reference, faces, looked_at)
+
+
+def _measure_distance(network: DlibResnet, reference: Frame | None, chips: Sequence[Frame], looked_at: int) -> Measure:
+    """Like :func:`face_similarity`, with the Euclidean distance for which dlib's network was trained."""
+    return _compare(network, math.dist, reference, chips, looked_at)
+
+
+def _compare(
+    embed: Callable[[Frame], np.ndarray],
+    score: Callable[[np.ndarray, np.ndarray], float],
+    reference: Frame | None,
+    faces: Sequence[Frame],
+    looked_at: int,
+) -> Measure:
     if reference is None:
         return Measure(None, 0, looked_at, reason="the reference shows no face")
     if not faces:
         return Measure(None, 0, looked_at, reason="no frame of the result shows a face")
-    person = network.embed_aligned(reference)
-    cosines = [float(person @ network.embed_aligned(face)) for face in faces]
-    return Measure(float(np.mean(cosines)), len(faces), looked_at)
+    person = embed(reference)
+    scores = [float(score(person, embed(face))) for face in faces]
+    return Measure(float(np.mean(scores)), len(faces), looked_at)

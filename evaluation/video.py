@@ -1,8 +1,9 @@
 """Measures everything about one result, in a process that a bad file may crash."""
 
 import os
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 
 import cv2
 import numpy as np
@@ -10,6 +11,7 @@ from numpy.typing import NDArray
 
 from faceloom.curation._features.face_tokens import TEMPLATE as FACE
 from faceloom.curation._features.face_tokens import align_face, five_points
+from faceloom.curation._vision.face_chip import face_chip
 from faceloom.curation._vision.recognition import TEMPLATE as RECOGNITION
 from faceloom.curation._vision.recognition import align
 from faceloom.curation.footage.video import VideoError
@@ -22,7 +24,7 @@ from faceloom.evaluation.measure import Measure, absent
 from faceloom.evaluation.metrics import Mode
 from faceloom.evaluation.networks import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
-from faceloom.evaluation.similarity import face_similarity
+from faceloom.evaluation.similarity import _measure_distance, face_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host._gpu_errors import GpuError, gpu_is_at_fault, summary
 from faceloom.landmarks.angles import Floats
@@ -30,6 +32,7 @@ from faceloom.landmarks.block_means import block_means, in_blocks
 from faceloom.storage.location import AnyPath, location
 
 _BATCH = 16
+_Align = Callable[[Frame, Floats], Frame | None]
 
 
 @dataclass(frozen=True, eq=False)
@@ -98,21 +101,26 @@ class Measurer:
 
     def _similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
         networks = {"facesim_arc": self._networks.arcface, "facesim_cur": self._networks.curricularface}
-        there = {name: network for name, network in networks.items() if network is not None}
-        if not there:
-            return {}
-        if reference is None:
+        there: dict[str, tuple[_Align, Callable[..., Measure]]] = {
+            name: (_align, partial(face_similarity, network))
+            for name, network in networks.items()
+            if network is not None
+        }
+        if self._networks.dlib is not None:
+            there["identity_distance"] = face_chip, partial(_measure_distance, self._networks.dlib)
+        if not there or reference is None:
             return dict.fromkeys(there, absent("there is no reference image"))
         looked_at = np.unique(np.linspace(0, len(result) - 1, self._config.similarity_frames, dtype=np.int64))
         person = self._faces.track(of_frames(reference[None], 1))
-        (own,) = [align(*shrunk(reference, person.points_px[0], RECOGNITION)) if person.found[0] else None]
-        aligned = [
-            align(*shrunk(frame, face.points_px[i], RECOGNITION))
-            for i, frame in _at(result, looked_at)
-            if face.found[i]
-        ]
-        seen = [each for each in aligned if each is not None]
-        return {name: face_similarity(network, own, seen, len(looked_at)) for name, network in there.items()}
+        seen: dict[_Align, list[Frame]] = {cut: [] for cut, _ in there.values()}
+        for number, frame in _at(result, looked_at[face.found[looked_at]]):
+            for cut, faces in seen.items():
+                if (aligned := cut(frame, face.points_px[number])) is not None:
+                    faces.append(aligned)
+        return {
+            name: compare(cut(reference, person.points_px[0]) if person.found[0] else None, seen[cut], len(looked_at))
+            for name, (cut, compare) in there.items()
+        }
 
     def _features(self, footage: Footage, face: FaceTrack) -> NDArray[np.float32] | None:
         network = self._networks.inception
@@ -138,6 +146,10 @@ def shrunk(frame: Frame, points_px: Floats, template: Floats) -> tuple[Frame, Fl
     left, right = five_points(points_px)[:2]
     block = int(np.linalg.norm(right - left) / np.linalg.norm(template[1] - template[0]))
     return (block_means(frame, block), in_blocks(points_px, block)) if block > 1 else (frame, points_px)
+
+
+def _align(frame: Frame, points_px: Floats) -> Frame | None:
+    return align(*shrunk(frame, points_px, RECOGNITION))
 
 
 def _at(footage: Footage, numbers: NDArray[np.int64]) -> Iterator[tuple[int, Frame]]:

@@ -97,6 +97,7 @@ class _Run:
         _on_first_rank(world, partial(_register, job))
         copies = partial(shared_cache, job.config.data.cache, job.config.data.cache_mib)
         self._checkpoints = Checkpoints(job.out / CHECKPOINTS, job.config.checkpoint, copies)
+        self._sharding_note = _describe_sharding(job.config, world)
         self._upload: Callable[[], None] = lambda: None
 
     def go(self) -> bool:
@@ -132,7 +133,8 @@ class _Run:
             if self._left_out.note is not None and position.step < steps:
                 metrics.say(self._left_out.note)
             is_new = checkpoint is self._course.start
-            for note in filter(None, [*self._course.notes, *(self._describe_drawings() if is_new else ())]):
+            drawings = self._describe_drawings() if is_new else ()
+            for note in filter(None, [*self._course.notes, self._sharding_note, *drawings]):
                 metrics.say(f"note: {note}")
             if position.step == steps:
                 metrics.say(f"nothing to do: all {steps} steps of {out} are done")
@@ -359,6 +361,22 @@ def _check_batch(config: TrainConfig, ranks: int) -> None:
             f"batch.size {config.batch.size} is not a multiple of batch.micro {config.batch.micro} × {ranks} ranks; set it "
             f"to {' or '.join(map(str, sizes))}, or change batch.micro or the number of ranks"
         )
+
+
+def _describe_sharding(config: TrainConfig, world: World) -> str | None:
+    """A note if a stage would shard the model across nodes only because that is the default. A collective call."""
+    sharded = [stage.name for stage in config.stages if stage.strategy == "fsdp"]
+    if not sharded or "replicas" in config.parallel.model_fields_set:
+        return None
+    firsts = torch.tensor(int(world.local_rank == 0), device=world.device)
+    dist.all_reduce(firsts)
+    nodes = int(firsts)
+    if nodes < 2 or world.world % nodes:
+        return None
+    return (
+        f"stage {sharded[0]} sends the weights between {nodes} nodes for every micro-batch; if --plan says that it fits, "
+        f"keep them inside each node with --set parallel.replicas={nodes}"
+    )
 
 
 def _on_first_rank(world: World, action: Callable[[], T]) -> T:

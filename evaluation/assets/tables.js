@@ -34,8 +34,8 @@ function overview(contents) {
   });
 }
 
-const COLUMNS = ["expression", "relative_pose_deg", "lip_gap_correlation", "flicker_excess", "facesim_arc", "truth_mae",
-  "truth_ssim", "legacy_expression", "legacy_facesim_arc", "legacy_pose"];
+const COLUMNS = ["expression", "relative_pose_deg", "lip_gap_correlation", "flicker_excess", "identity_distance",
+  "facesim_arc", "truth_mae", "truth_ssim", "legacy_expression", "legacy_facesim_arc", "legacy_pose"];
 
 class Videos {
   constructor(contents, onopen) {

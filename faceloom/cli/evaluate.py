@@ -1,5 +1,6 @@
 """``faceloom evaluate``: measures how good animated portraits are."""
 
+import shlex
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -7,8 +8,9 @@ import typer
 
 from faceloom import config
 from faceloom.cli.answers import print_json, text_console
-from faceloom.cli.options import AsJson, ConfigSource, Overrides
+from faceloom.cli.options import AsJson, ConfigSource, Overrides, locate_dataset
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._plural import counted
 from faceloom.storage.location import local_path
 
 commands = typer.Typer()
@@ -64,6 +66,16 @@ def evaluate(
     source: ConfigSource = None,
     overrides: Overrides = None,
     as_json: AsJson = False,
+    held_out: Annotated[
+        Path | None,
+        typer.Option(
+            "--held-out",
+            metavar="DATASET",
+            parser=locate_dataset,
+            help="Build or dataset that gives portraits, driving videos and truth. Without --results, only write them for "
+            "`faceloom animate --batch`.",
+        ),
+    ] = None,
 ) -> None:
     """Compare animated portraits with their driving videos, their portraits and, if available, the ground truth.
 
@@ -78,14 +90,25 @@ def evaluate(
     from faceloom.evaluation.run import evaluate as measure
 
     settings = config.load(EvaluateConfig, source, overrides or ())
-    if pairs is not None:
+    if held_out is not None:
+        from faceloom.evaluation._held_out.inputs import FOLDER, TABLE, pair_results, write_inputs
+
+        if pairs or references or driving or truth:
+            raise UserError("--held-out gives all inputs; leave out --pairs, --references, --driving and --truth")
+        check_folder(out)
+        names = write_inputs(held_out, out / FOLDER, settings.held_out_samples)
+        if results is None:
+            _tell_next_steps(out / FOLDER / TABLE, len(names), out / "results", as_json)
+            return
+        found = pair_results(results, out / FOLDER, names)
+    elif pairs is not None:
         if results or references or driving or truth:
             raise UserError("--pairs already names all files; leave out --results, --references, --driving and --truth")
         found = from_table(pairs, lambda note: typer.echo(f"note: {note}", err=True))
     elif results and references and driving:
         found = from_folders(results, references, driving, truth)
     else:
-        raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs")
+        raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs, or --held-out")
     check_folder(out)
 
     def say(line: str) -> None:
@@ -105,3 +128,15 @@ def evaluate(
         raise CheckFailed(
             f"none of the {told['videos']} videos could be measured; reason for the first: {told['failed'][0]['reason']}"
         )
+
+
+def _tell_next_steps(table: Path, samples: int, results: Path, as_json: bool) -> None:
+    if as_json:
+        print_json({"pairs": str(table), "samples": samples})
+        return
+    batch, out = shlex.quote(str(table)), shlex.quote(str(results))
+    typer.echo(f"{table}: {counted(samples, 'sample')}")
+    typer.echo(
+        f"next: faceloom animate --checkpoint MODEL --batch {batch} --out {out} --stitch never --set motion=self"
+    )
+    typer.echo(f"then run this command again with: --results {out}")

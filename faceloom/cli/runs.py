@@ -177,6 +177,7 @@ def _encode(
     from faceloom.training.encoding.plan import pool_size, prepare
     from faceloom.training.encoding.run import EncodeRunner
     from faceloom.training.encoding.vae import fetch_vae
+    from faceloom.training.estimates._encoding.surplus import describe_surplus
 
     console = text_console()
     settings = config.load(EncodeConfig, source, overrides or ())
@@ -191,7 +192,7 @@ def _encode(
     if prepared.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
     else:
-        if note := stand_in_note(prepared.config):
+        for note in filter(None, (stand_in_note(prepared.config), describe_surplus(prepared, source))):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if not plan:
             # Missing models are downloaded or reported here, not by workers.
@@ -202,7 +203,11 @@ def _encode(
         if idle and settings.codec.codec == "vae":
             console.print(f"note: {idle}", highlight=False, soft_wrap=True)
         if plan:
+            from faceloom.training.estimates._encoding.hours import describe_hours
+
             console.print(plan_table(prepared, resources, workers))
+            hours = describe_hours(prepared.config, prepared.samples - prepared.samples_done, resources, workers)
+            console.print(f"time: {hours}", highlight=False, soft_wrap=True)
             return None
         log = log_file or logs.default_file(dataset, f"encode.{layer}")
         with logs.log_file(log, command="encode", layer=layer), progress_display(console, "encoding") as report:

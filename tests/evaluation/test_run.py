@@ -18,6 +18,7 @@ from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.output import curves_table, metrics_table, summary
 from faceloom.evaluation.run import Evaluation
 from faceloom.evaluation.video import VideoReport
+from tests import fetched
 from tests.evaluation.conftest import FPS
 from tests.onnx_file import write_patch_means
 from tests.videos import write
@@ -29,6 +30,7 @@ SAME = "same <b>&"
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory, man: np.ndarray, seen: object) -> Path:
     """Where the command has written to; in it ``printed.json`` is what it printed."""
+    fetched.model("dlib-resnet")
     root = tmp_path_factory.mktemp("evaluation")
     for name in ("results", "references", "driving", "truth"):
         (root / name).mkdir()
@@ -91,6 +93,12 @@ def test_each_video_has_what_was_done_to_it(folder: Path):
         assert (row["value"], row["coverage"]) == (None, 0), metric
 
 
+def test_identity_needs_no_network_of_the_user(folder: Path):
+    still, same, faceless = (rows(folder)[name, "identity_distance"]["value"] for name in ("still", SAME, "faceless"))
+    assert 0 <= still < same < 0.6
+    assert faceless is None
+
+
 def test_metrics_without_their_networks_say_what_is_missing(folder: Path):
     found = rows(folder)
     for metric, file in {
@@ -124,7 +132,7 @@ def test_the_summary_is_what_is_printed_and_counts_what_failed(folder: Path):
     # The frame or two at an end that an offset takes are not covered either.
     used = sum(rows(folder)[video, "expression"]["frames"] for video in RESULTS[1:])
     assert expression["coverage"] == pytest.approx(used / 36)
-    assert set(told["models"]) == {"face_landmarker", "arcface"}
+    assert set(told["models"]) == {"face_landmarker", "arcface", "dlib-resnet"}
 
 
 def evaluated(values: dict[str, list[float | None]], frames: int = 10) -> Evaluation:

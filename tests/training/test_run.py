@@ -1,6 +1,7 @@
 """A run as all its ranks take it: the same on any number of them, whatever interrupts it; what is refused beforehand."""
 
 import functools
+import io
 import json
 import os
 import shutil
@@ -8,7 +9,7 @@ import signal
 import subprocess
 import warnings
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -379,3 +380,15 @@ def test_the_weight_by_landmarks_needs_no_flow(tmp_path: Path, monkeypatch: pyte
         job(add_latents(root), tmp_path / "run", stages=[MOTION | {"steps": 1}], weight={"variant": "landmarks"})
     )
     assert metrics(tmp_path / "run")[1]["weight/mean"] > 1
+
+
+def train_as_a_node(each: Job) -> str:
+    os.environ["LOCAL_RANK"] = "0"
+    with redirect_stdout(io.StringIO()) as told:
+        train(each)
+    return told.getvalue()
+
+
+def test_a_run_that_would_shard_across_nodes_says_how_to_avoid_it(dataset: Path, tmp_path: Path) -> None:
+    sharded = job(dataset, tmp_path / "run", stages=[MOTION | {"steps": 1, "strategy": "fsdp"}])
+    assert "--set parallel.replicas=2" in run_ranks(tmp_path / "ranks", 2, train_as_a_node, sharded)[0]

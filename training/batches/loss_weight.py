@@ -19,7 +19,7 @@ _WATCHED = 200
 
 _FEATURES = ([*MOUTH_CORNERS, *(lip[0] for pair in LIPS for lip in pair)], *(list(eye.contour) for eye in EYES))
 _FEATURE_WEIGHT = 20
-"""Mouth and eyes fill about a fiftieth of a picture, so a small factor would hardly change the loss."""
+"""Mouth and eyes fill little more than 1 % of a picture, so a small factor would hardly change the loss."""
 _MASK_PX = 2
 """Side of a pixel of their mask."""
 _OUTLINE_PX = 8

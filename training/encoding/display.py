@@ -20,13 +20,14 @@ def plan_table(plan: EncodePlan, resources: Mapping[str, float], workers: int) -
     table = Table(title="plan", show_header=False, title_justify="left")
     config = plan.config
     left = plan.samples - plan.samples_done
+    gb = left * plan.sample_nbytes / 1e9
+    size = f"{gb:.3g} GB" if gb < 999 else f"{gb / 1000:,.1f} TB"
     codec = config.codec.codec
     for name, value in {
         "dataset": f"{plan.dataset} ({counted(plan.samples, 'sample')} in {counted(len(plan.parts), 'part')})",
         "layer": plan.record.layer,
         "done": f"{counted(len(plan.done), 'part')}, {counted(plan.samples_done, 'sample')}",
-        "to do": f"{counted(len(plan.parts) - len(plan.done), 'part')}, {counted(left, 'sample')}, "
-        f"{left * plan.sample_nbytes / 1e9:.3g} GB",
+        "to do": f"{counted(len(plan.parts) - len(plan.done), 'part')}, {counted(left, 'sample')}, {size}",
         "codec": f"{config.codec.vae_model}, {config.codec.dtype}" if codec == "vae" else codec,
         "layout": config.layout,
         "landmarks": f"{plan.backend}, {config.landmarks.mode}, {config.landmarks.style}",

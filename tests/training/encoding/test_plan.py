@@ -1,5 +1,7 @@
 """What ``faceloom encode`` refuses before it begins, and what it finds done."""
 
+import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -173,3 +175,30 @@ def test_the_ledger_numbers_the_encoded_and_explains_the_failed(tmp_path: Path) 
 def test_a_cluster_without_room_for_one_encoder_is_refused() -> None:
     with pytest.raises(UserError, match="1 GPU; the cluster has 8 CPU and 0 GPU"):
         pool_size(EncodeRunConfig(gpus=1), {"CPU": 8.0})
+
+
+def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, run, tmp_path, monkeypatch):
+    monkeypatch.setattr(EncodePlan, "samples", 6_700_000)
+    cluster = {"CPU": 256, "GPU": 32, "memory": 2**42, "accelerator_type:H100": 4}
+    monkeypatch.setattr("faceloom.runtime._foreseen.resources", lambda _: cluster)
+    model = f"codec.vae_model={save_vae(tmp_path / 'vae')}"
+    command = ("encode", base, "--plan", "--layer", "latents-large", "--config", "skyreels_a1", "--set", model)
+    told = run(*command)[1]
+    assert "47.5 TB" in told
+    assert "--take 2560000" in told
+    assert re.search(r"time: about [\d.]+ hours on 32 GPUs .*H100", told)
+    monkeypatch.setattr(EncodePlan, "samples", 2_560_000)
+    monkeypatch.setattr("faceloom.training.estimates._encoding.hours.count_sample_flops", lambda _: 989e12 * 0.4 * 3.9)
+    told = run(*command)[1]
+    assert "--take" not in told
+    assert "about 100.0 hours" in told, "80 000 samples per GPU, of 4.5 s each"
+
+
+def test_the_selection_that_encode_proposes_is_what_the_run_reads(base, run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("short.yaml").write_text(
+        "encode: {}\ntrain: {batch: {size: 1}, stages: [{name: a, steps: 1, lr: 0.1, trainable: [face]}]}"
+    )
+    told = run("encode", base, "--plan", "--layer", "latents-short", "--config", "short.yaml")[1]
+    assert run(*shlex.split(re.search("faceloom (shards repack .*)", told)[1]))[0] == 0
+    assert plan(Path("training"), layer="latents-short").samples == 1

@@ -1,0 +1,1 @@
+"""Evaluating a model on the samples of a dataset."""

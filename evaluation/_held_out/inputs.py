@@ -1,0 +1,84 @@
+"""Writes samples as input for ``faceloom animate --batch``. Each video drives its own first frame, and is also the truth."""
+
+import heapq
+from collections.abc import Collection, Iterable
+from pathlib import Path
+
+import cv2
+
+from faceloom.errors import UserError
+from faceloom.evaluation.pairs import VIDEOS, Pair, _by_stem
+from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.shards.cache import shared_cache
+from faceloom.shards.index import DamageError
+from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.schema import CLIP_ID
+from faceloom.shards.video import decode_video
+from faceloom.storage.location import is_remote
+from faceloom.storage.overwriting import refuse_foreign
+
+FOLDER = "held-out"
+TABLE = "pairs.csv"
+
+
+def write_inputs(dataset: Path, folder: Path, most: int) -> list[str]:
+    """Write ``ID.png`` and ``ID.mp4`` of at ``most`` samples to ``folder``, and their table. Returns the ids.
+
+    The files of samples that an earlier call chose, but not this one, are deleted. Raises :class:`UserError` if the dataset
+    is empty or damaged, or if a file of the user is in the way.
+    """
+    try:
+        cache = shared_cache() if is_remote(dataset) else None
+        samples = ShardedDataset(dataset, ["video.mp4"], cache=cache, leave_out=True)
+        chosen = dict(heapq.nsmallest(most, ((samples.key(number), number) for number in range(len(samples)))))
+        if not chosen:
+            raise UserError(f"{dataset} holds no samples to evaluate on; choose another --held-out")
+        if not all(map(CLIP_ID.fullmatch, chosen)):  # files are named after them
+            raise DamageError(f"{dataset} has a sample without a valid id")
+        _claim(folder, chosen)
+        for name, number in chosen.items():
+            video = samples.read_file(number, "video.mp4")
+            portrait, driving = _name_files(folder, name)
+            # `animate` repeats a pair whose files are newer than its result.
+            if not (portrait.is_file() and driving.is_file() and driving.read_bytes() == video):
+                write_atomic(portrait, cv2.imencode(".png", decode_video(video)[0, ..., ::-1])[1].tobytes())
+                write_atomic(driving, video)
+    except DamageError as error:
+        raise UserError(f"{error}; find all damage with: faceloom verify {dataset}") from None
+    return list(chosen)
+
+
+def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pair]:
+    """A pair for each of ``names``, so that a missing result counts as failed. Raises :class:`UserError` if all are."""
+    made = _by_stem(results, "--results", VIDEOS)
+    if made.keys().isdisjoint(names):
+        raise UserError(f"--results: {results} has no video of these samples; animate {folder / TABLE} first")
+    files = {name: _name_files(folder, name) for name in names}
+    return [
+        Pair(name, made.get(name, results / f"{name}.mp4"), portrait, video, video)
+        for name, (portrait, video) in files.items()
+    ]
+
+
+def _claim(folder: Path, names: Collection[str]) -> None:
+    """The table says which files are ours, so it lists each one for as long as it may exist."""
+    table = folder / TABLE
+    lines = table.read_text("utf-8", "replace").splitlines() if table.is_file() else []
+    before = [name for line in lines if CLIP_ID.fullmatch(name := line.partition(",")[0])]
+    refuse_foreign(table, lambda path: path.read_bytes() == _format_table(before))
+    for name in set(names) - set(before):
+        for path in _name_files(folder, name):
+            refuse_foreign(path, lambda _: False)
+    for name in set(before) - set(names):
+        for path in _name_files(folder, name):
+            path.unlink(missing_ok=True)
+    make_folder(folder.absolute())
+    write_atomic(table, _format_table(names))
+
+
+def _name_files(folder: Path, name: str) -> tuple[Path, Path]:
+    return folder / f"{name}.png", folder / f"{name}.mp4"
+
+
+def _format_table(names: Iterable[str]) -> bytes:
+    return "".join(["name,portrait,driving\n", *(f"{name},{name}.png,{name}.mp4\n" for name in names)]).encode()

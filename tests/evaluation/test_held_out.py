@@ -1,0 +1,56 @@
+"""``evaluate --held-out``: from a dataset to the inputs of ``animate``, and from its results to metrics."""
+
+import json
+
+import cv2
+import pytest
+
+from faceloom.animation.pairs import read_pairs
+from faceloom.errors import UserError
+from faceloom.shards.video import decode_video
+from tests.shards.decided import decide
+from tests.training.datasets import clip, sample_of, write_base
+from tests.videos import write
+
+
+@pytest.fixture
+def command(tmp_path):
+    write_base(tmp_path / "data", [(True, True)])
+    return "evaluate", "--held-out", tmp_path / "data", "--out", tmp_path / "out"
+
+
+def test_results_are_measured_against_their_samples_even_without_dlib(command, run, tmp_path, task_file, monkeypatch):
+    def refuse(_):
+        raise UserError("no network")
+
+    assert "next: faceloom animate" in run(*command)[1]
+    rows = {row.name: row for row in read_pairs(tmp_path / "out/held-out/pairs.csv", 0)}
+    row, frames = rows[clip(1).clip_id], decode_video(sample_of(1)["video.mp4"])
+    assert (cv2.imread(str(row.portrait))[..., ::-1] == frames[0]).all()
+    assert "has no video of these samples" in run(*command, "--results", tmp_path)[2]
+    write(row.pair(tmp_path).out, list(frames[:3]), rate=12)
+    written = row.driving.stat().st_mtime_ns
+    monkeypatch.setattr("faceloom.evaluation.run.bring_to_node", refuse)
+    told = json.loads(
+        run(*command, "--results", tmp_path, "--set", "workers=1", "--set", "shown_videos=0", "--json")[1]
+    )
+    assert told["metrics"]["truth_mae"]["mean"] < 4
+    assert "models fetch dlib-resnet" in told["metrics"]["identity_distance"]["reason"]
+    assert [each["video"] for each in told["failed"]] == [clip(0).clip_id]
+    assert row.driving.stat().st_mtime_ns == written
+
+
+def test_a_dropped_sample_leaves_the_inputs(command, run, tmp_path):
+    run(*command)
+    decide(tmp_path / "data", "drop", "0.mp4")
+    run(*command)
+    assert {path.stem for path in tmp_path.glob("out/held-out/*")} == {"pairs", clip(1).clip_id}
+
+
+@pytest.mark.parametrize("name", ["pairs.csv", f"{clip(0).clip_id}.png"])
+def test_a_file_of_the_user_is_not_overwritten(command, run, tmp_path, name):
+    mine = tmp_path / "out/held-out" / name
+    mine.parent.mkdir(parents=True)
+    mine.write_text(text := "name,portrait,driving\nme,me.png,talk.mp4\n")
+    assert "was not written by this command" in run(*command)[2]
+    assert mine.read_text() == text

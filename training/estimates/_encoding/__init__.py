@@ -1,0 +1,1 @@
+"""What ``faceloom encode`` will cost, and how much of it training would never read."""
