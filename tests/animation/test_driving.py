@@ -1,4 +1,5 @@
 from fractions import Fraction
+from types import SimpleNamespace
 
 import cv2
 import numpy as np
@@ -10,7 +11,10 @@ from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.shards.schema import HEIGHT, WIDTH
 from tests import videos
+from tests.landmarks.test_smirk_backend import backend, flame, record, with_motion
 from tests.videos import write_image
+
+__all__ = ["backend", "flame"]  # fixtures
 
 
 @pytest.fixture(scope="module")
@@ -130,3 +134,16 @@ def test_drawings_are_made_when_they_are_asked_for():
     assert (drawings[1:4] == expected[1:4]).all()
     assert (drawings[4] == expected[4]).all()
     assert drawings[5:].shape == (0, HEIGHT, WIDTH, 3)
+
+
+def test_the_head_of_smirk_travels_to_its_true_places_and_waits_in_a_gap(backend):
+    face = record(5, seed=1, still=True)
+    face = with_motion(face, crop=face.smirk.crop * np.linspace(1, 1.2, 5, dtype=np.float32)[:, None, None])
+    face.points[2] = np.nan
+    portrait = SimpleNamespace(
+        record=face.frames(slice(1)),
+        in_canvas=lambda points: points * (face.width, face.height) / 4 + 100,
+        window=SimpleNamespace(valid_x0x1=(0, WIDTH)),
+    )
+    points, _ = drive(portrait, SimpleNamespace(record=face), backend, "relative", travels=True)
+    np.testing.assert_allclose(points, portrait.in_canvas(backend.own(face))[[0, 1, 1, 3, 4]], atol=0.01)

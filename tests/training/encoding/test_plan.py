@@ -194,11 +194,12 @@ def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, 
     assert "about 100.0 hours" in told, "80 000 samples per GPU, of 4.5 s each"
 
 
-def test_the_selection_that_encode_proposes_is_what_the_run_reads(base, run, tmp_path, monkeypatch):
+def test_the_selection_that_encode_proposes_is_what_the_run_reads(run, tmp_path, monkeypatch):
+    write_base(base := tmp_path / "all", [(True, True)])
     monkeypatch.chdir(tmp_path)
     Path("short.yaml").write_text(
         "encode: {}\ntrain: {batch: {size: 1}, stages: [{name: a, steps: 1, lr: 0.1, trainable: [face]}]}"
     )
-    told = run("encode", base, "--plan", "--layer", "latents-short", "--config", "short.yaml")[1]
+    told = run("encode", base, "--plan", "--config", "short.yaml")[1]
     assert run(*shlex.split(re.search("faceloom (shards repack .*)", told)[1]))[0] == 0
-    assert plan(Path("training"), layer="latents-short").samples == 1
+    assert plan(Path("training")).samples == 1
