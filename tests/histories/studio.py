@@ -110,6 +110,7 @@ def work_here(patch):
         patch.setattr(f"faceloom.{module}.connect", lambda _: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
+    patch.setattr("faceloom.shards._reading.watch.LOOK_S", 0)
     patch.setattr("os.fsync", lambda _: None)
     patch.setattr(ray, "get", lambda value: value)
     patch.setattr(ray, "shutdown", lambda: None)

@@ -24,8 +24,18 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_sta
 import faceloom
 from faceloom.errors import UserError
 from faceloom.shards._format import storage
+from faceloom.shards.cache import ShardCache
 from faceloom.storage.location import location
-from tests.histories.studio import OF_STRANGER, TAKES, Studio, find_embedded, read_texts, takes_below, work_here
+from tests.histories.studio import (
+    OF_STRANGER,
+    TAKES,
+    Studio,
+    find_embedded,
+    read_texts,
+    recognise,
+    takes_below,
+    work_here,
+)
 
 STEPS, TEXTS = 15, ["He smiles.", "He frowns.", None]
 
@@ -81,6 +91,25 @@ class Model:
         )
 
 
+class Reader:
+    """A training run. Its ``order`` of takes was read before anything changed."""
+
+    def __init__(self, dataset, cache):
+        self.open = lambda state=None: faceloom.open(dataset).loader(["video.mp4"], 4, state=state, cache=cache)
+        with self.open() as loader:
+            self.order = [self.read(loader) for _ in range(2 * STEPS)]
+        self.takes, self.loader = {take for batch in self.order for take in batch}, self.open()
+
+    def read(self, loader):
+        return [recognise(bytes(video)) for video in next(loader)["video.mp4"]]
+
+    def check(self, erased):
+        with self.open(self.loader.state()) as resumed:
+            assert self.read(resumed) == (takes := self.read(self.loader))
+        assert {*takes} <= self.takes - erased
+        assert all(was == take or was in erased for was, take in zip(self.order.pop(0), takes, strict=True))
+
+
 class History(RuleBasedStateMachine):
     """Hypothesis draws only the seed. Its own choices would repeat a few kinds of step in each history."""
 
@@ -89,10 +118,11 @@ class History(RuleBasedStateMachine):
         self.folder, self.tally, self.s3 = Path(tempfile.mkdtemp()), tally, s3
         self.base = location(f"s3://footage/{self.folder.name}") if s3 else self.folder
         self.studio, self.model, self.unused = Studio(self.folder, self.base / "out"), Model(), [*TAKES[::2]]
-        self.edits, self.backup, self.told = "", None, []
+        self.edits, self.backup, self.told, self.reader = "", None, [], None
 
     def teardown(self):
         note("\n".join(self.told))
+        self.stop_reading()
         shutil.rmtree(self.folder)
         if self.s3:
             self.s3.empty()
@@ -236,6 +266,7 @@ class History(RuleBasedStateMachine):
         old, self.studio.out = self.studio.out, self.base / f"out{len(self.told)}"
         self.edits, self.backup, self.model.made = "", None, []
         self.lose_former(self.model.videos)
+        self.stop_reading()
         self.build(reuse=old)
 
     def repack(self, _):
@@ -285,6 +316,7 @@ class History(RuleBasedStateMachine):
         self.build()
 
     def damage(self, video):
+        self.stop_reading()  # a repaired block may have other bytes
         newest = {take: key for key, take in self.studio.takes().items()}
         parts = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
         part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
@@ -312,6 +344,7 @@ class History(RuleBasedStateMachine):
 
     def restore_backup(self, _):
         """The export stays as it is."""
+        self.stop_reading()
         (self.model, files), self.backup = self.backup, None
         for folder in (self.studio.footage, self.studio.dataset):
             storage.remove_folder(folder)
@@ -320,6 +353,20 @@ class History(RuleBasedStateMachine):
             path.write_bytes(data)
         self.lose_former(self.model.videos)
         self.build()
+
+    def stop_reading(self):
+        if self.reader:
+            self.reader.loader.close()
+        self.reader = None
+
+    def read_on(self):
+        if self.reader and self.reader.takes - self.model.erased:
+            self.reader.check(self.model.erased)
+            self.tally["reading with gaps"] += bool(self.reader.takes & self.model.erased)
+        else:
+            self.stop_reading()
+            cache = ShardCache(self.folder / "cache", 2**28) if self.s3 else None
+            self.reader = self.model.list_samples() and Reader(self.studio.dataset, cache)
 
     def make_room(self):
         self.model.made.append(name := f"made{len(self.told)}")
@@ -389,6 +436,7 @@ class History(RuleBasedStateMachine):
         assert self.studio.stills() <= self.model.list_labels().keys()
         assert not (self.model.erased and self.model.erased & self.studio.stored())
         assert any(self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*"))
+        self.read_on()
 
 
 @pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=pytest.mark.slow)])
