@@ -1,0 +1,30 @@
+"""A takedown names the runs that had its samples, and deletes their validation videos."""
+
+import json
+import shutil
+
+from tests.shards.decided import decide
+from tests.training import test_run
+from tests.training.datasets import add_latents, clip, write_base
+
+
+def test_a_takedown_names_the_run_and_deletes_its_videos_of_these_samples(tmp_path, run):
+    def take_down(source, *more):
+        code, told, _ = run("takedown", root, "--source", source, "--json", *more)
+        assert code == 0
+        (found,) = json.loads(told)
+        return found["runs"], found["complete"], {file.stem for file in out.glob("validation/*/*.mp4")}
+
+    write_base(root := tmp_path / "dataset", [(True, True, True)])
+    decide(add_latents(root), "drop", "2.mp4")
+    validation = {"every": 1, "samples": 2, "timesteps": [500], "videos": 2, "video_steps": 1}
+    job = test_run.job(root, out := tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}], validation=validation)
+    test_run.run(tmp_path / "ranks", 1, [job])
+    first, second = clip(0).clip_id, clip(1).clip_id
+
+    assert take_down("2.mp4") == ([], True, {first, second})
+    assert take_down("0.mp4") == ([str(out)], False, {first, second})
+    assert take_down("0.mp4", "--everywhere") == ([str(out)], True, {second})
+    shutil.rmtree(root / "derivatives")  # as with a run of a released version
+    assert take_down("1.mp4", out) == ([str(out)], True, set())
+    assert list(out.glob("checkpoints/step-*"))
