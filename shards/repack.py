@@ -18,7 +18,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.host._plural import counted
 from faceloom.shards._contents.carrying import Derivation
 from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.new_dataset import building, refuse_existing
@@ -31,22 +30,22 @@ from faceloom.shards._format.copied_parts import KeyedLayer, copy_parts
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.left_out import describe_barred
 from faceloom.shards._format.measures import MEASURES_FOLDER, read_measures
-from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.sample_places import EXTRACTS
 from faceloom.shards._format.storage import make_folder
 from faceloom.shards._format.stored_layer import StoredLayer
 from faceloom.shards._format.tracks import track_of
-from faceloom.shards._matching.sides import sides_of
 from faceloom.shards._selecting.choosing import choose
 from faceloom.shards._selecting.composition import choice_lines
 from faceloom.shards._selecting.selection import selection_of
 from faceloom.shards._selecting.traits import read_traits
+from faceloom.shards._splitting.drawing import HELD, TRAINING, draw_sides
+from faceloom.shards._splitting.earlier import HELD_OUT
+from faceloom.shards._splitting.split import ONE_GROUP, split_people
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
-from faceloom.shards.relations import read_relations, related
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath, location
 
@@ -105,6 +104,7 @@ def repack(
 
     ``hold_out_people`` is about the share of the samples that go to a second dataset, ``OUT-held-out``. The two share no
     person and no copy. Without ``people.parquet``, they share no source either, as far as ``faceloom copies`` could tell.
+    Lookalikes of held-out people go to neither. People keep their side of earlier splits with this share and ``shuffle``.
 
     Raises :class:`UserError` if ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is
     selected. Also if copies or people are asked for, and nobody has looked for them.
@@ -134,14 +134,13 @@ def repack(
             notes = choice_lines(traits, selection, allowed, taken)
         chosen = {out: order}
         if hold_out_people is not None:
-            beside = out.with_name(f"{out.name}-held-out")
+            beside = out.with_name(out.name + HELD_OUT)
             refuse_existing(beside)
             unfinished[beside] = held_open.enter_context(building(dataset, beside))
             origin["hold_out_people"] = hold_out_people
-            held, groups, doubts = _held_out(loaded[0], order, hold_out_people, shuffle or 0)
-            notes += doubts
-            chosen = {out: order[~held], beside: order[held]}
-            held_out = HeldOutPeople(beside, int(np.count_nonzero(held)), groups)
+            split = split_people(dataset, record, loaded[0].rows.take(order), out, hold_out_people, shuffle or 0)
+            chosen = {out: order[split.side == TRAINING], beside: order[split.side == HELD]}
+            held_out = HeldOutPeople(beside, len(chosen[beside]), split.groups)
         for path, numbers in chosen.items():
             if shuffle is not None:
                 numbers = numbers[permutation(len(numbers), "repack", shuffle)]
@@ -159,6 +158,8 @@ def repack(
             }
             new, copied = unfinished[path], [(layer, parts) for layer in loaded]
             new.record = _write(table, new.folder, record.model_copy(update=update), copied)
+    if held_out is not None:
+        notes += (*split.notes, *split.store(dataset))
     samples = len(chosen[out])
     made = _repacked(samples, -(-samples // samples_per_shard), loaded, layers)
     if note := SampleTable(out).training_note():
@@ -176,17 +177,9 @@ def hold_out(groups: pa.ChunkedArray, share: float, seed: int) -> tuple[npt.NDAr
     group = codes.indices.to_numpy()
     sizes = np.bincount(group)
     if len(sizes) < 2:
-        raise UserError(
-            "all selected clips may show one person, so none can be held out; see which clips are connected: "
-            'faceloom audit sql DATASET "SELECT person_group, count(*) FROM ledger GROUP BY 1"'
-        )
-    left, held = share * len(group), []
-    for number in permutation(len(sizes), "hold out", seed).tolist():
-        if sizes[number] <= left:
-            held.append(number)
-            left -= sizes[number]
-    held = held or [int(np.argmin(sizes))]
-    return np.isin(group, held), len(held)
+        raise UserError(ONE_GROUP)
+    held = draw_sides(sizes, np.zeros((0, 2), np.int64), permutation(len(sizes), "hold out", seed), share) == HELD
+    return held[group], int(np.count_nonzero(held))
 
 
 def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[str, Any]) -> Repacked:
@@ -291,29 +284,6 @@ def _within_scope(
     if outside.all():
         raise UserError(refusal)
     return order[~outside], (note,)
-
-
-def _held_out(
-    base: StoredLayer, order: npt.NDArray[np.int64], share: float, seed: int
-) -> tuple[npt.NDArray[np.bool_], int, tuple[str, ...]]:
-    """:func:`hold_out` for the rows ``order``, and notes. Raises :class:`UserError` if people and copies are not known."""
-    assert isinstance(base.record, DatasetRecord)
-    rows = base.rows.take(pa.array(order))
-    if not has_people(base.root):
-        return *hold_out(related(rows, read_relations(base.root, base.record))["person_group"], share, seed), ()
-    sides = sides_of(base.root, rows, share)
-    used = sides.group[sides.chosen]  # training would skip the others
-    if len(np.unique(used)) < 2:
-        raise UserError(
-            "the selected samples show only one person whom training would use, so nobody can be held out; select more, "
-            f"or see who is there: faceloom shards composition {base.root}"
-        )
-    among_used, groups = hold_out(pa.chunked_array([used]), share, seed)
-    held = np.isin(sides.group, used[among_used])
-    if not (doubts := sides.doubts_across(held)):
-        return held, groups, ()
-    pairs = counted(doubts, "pair of people who may be one is", "pairs of people who may be one are")
-    return held, groups, (f"note: {pairs} split, or too little could be held out; compare them on the audit page",)
 
 
 def _write(

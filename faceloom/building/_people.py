@@ -8,12 +8,15 @@ import pyarrow.compute as pc
 from faceloom.host._plural import counted
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.replaced import read_replaced
+from faceloom.shards._format.sides import add_sides, read_sides
 
 
 def sort_people(dataset: Path, command: str, reused: Path | None) -> list[str]:
     """Find the people in ``dataset``, if its settings ask for that. Returns a line if there are any."""
     from faceloom.shards._people.run import find_people  # imports SciPy
 
+    if reused is not None and len(sides := read_sides(reused)):
+        add_sides(dataset, sides, command)  # people inherit their sides with their ids
     people = read_replaced(dataset).without(
         find_people(dataset, command, reused).select(["clip_id", "person", "track", "t1_s"])
     )

@@ -21,6 +21,7 @@ from faceloom.shards._format.prompts import PROMPTS_ADVICE, PROMPTS_NAME, read_p
 from faceloom.shards._format.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, read_receipts
 from faceloom.shards._format.relations import RELATIONS_NAME, read_relations_table
 from faceloom.shards._format.replacing import NEXT_FOLDER
+from faceloom.shards._format.sides import SIDES_NAME, read_sides
 from faceloom.shards._format.signatures import SIGNATURE_FOLDER
 from faceloom.shards._format.sources import SOURCES_NAME, read_sources
 from faceloom.shards._format.stills import STILLS_ADVICE, STILLS_FOLDER, STILLS_NAME, read_stills
@@ -186,6 +187,7 @@ KINDS = (
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     Kind(SOURCES_NAME, checking.by_reading(read_sources), NOTHING, erasing.erase_sources, "remade"),
     Kind(DERIVATIVES_FOLDER, checking.by_reading(read_derivatives), NOTHING, NOTHING, "left"),
+    Kind(SIDES_NAME, checking.by_reading(read_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
     Kind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),

@@ -6,6 +6,7 @@ import shutil
 from contextlib import chdir
 from pathlib import Path
 
+import pyarrow as pa
 import pytest
 
 import faceloom
@@ -14,6 +15,8 @@ from faceloom.curation.audit.sql import ask
 from faceloom.curation.captions._replaced import Replaced
 from faceloom.errors import UserError
 from faceloom.shards._contents.kinds import KINDS, NOTHING, find_kind
+from faceloom.shards._format.sides import add_sides, hash_ids
+from faceloom.shards._splitting.earlier import list_sides
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.repack import repack
@@ -37,6 +40,7 @@ MAY_BE_DELETED = {
     "telemetry",
     "lengths.npy",
     "sources.parquet",
+    "sides.parquet",
     "catalogue",
     "derivatives",
     *OF_KILLED_RUNS,
@@ -76,6 +80,7 @@ def made(tmp_path_factory):
         Path("captions.csv").write_text("source,caption\nother person,from a table\n")
         _faceloom("captions", "reviewed", "--table", "captions.csv")
         add_latents(Path("reviewed/dataset"))
+        add_sides(Path("reviewed/dataset"), list_sides("0.5 0", hash_ids(pa.array(["a track"])), [True]), "test")
         _faceloom(*REVIEWED, "--out", "again", "--reuse", "reviewed", "--person", "first", "--stills", 1)
         shutil.copytree("again/dataset", "cut")
         full = add_latents(Path(shutil.copytree("cut", "full")))

@@ -2,7 +2,6 @@
 
 import json
 from collections import Counter
-from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -50,7 +49,7 @@ def people(root):
 def split(root, share, seed=0):
     """The people on both sides, and the notes."""
     made = repack(root, out := root.with_name(f"split-{share}-{seed}"), 9, seed, hold_out_people=share)
-    assert people(out) + people(made.held_out.path) == people(root)
+    assert (people(out) + people(made.held_out.path) == people(root)) != ("left out of both" in str(made.notes))
     return set(people(out)), set(people(made.held_out.path)), made.notes
 
 
@@ -158,7 +157,7 @@ def test_a_show_is_split_by_whole_people_and_training_warns_only_of_a_shared_one
     assert "shares 1 source with" in overlap_note([root], other)
 
 
-def test_copies_names_doubts_and_faces_without_a_person_stay_on_one_side(tmp_path):
+def test_copies_names_doubts_and_faces_without_a_person_never_lie_on_both_sides(tmp_path):
     scenes = [
         scene("original.mp4", Role("a")),
         scene("copy.mp4", Role("b")),
@@ -171,17 +170,17 @@ def test_copies_names_doubts_and_faces_without_a_person_stay_on_one_side(tmp_pat
     original = footage.clip(random)
     for part in (0, 1):
         write_signatures(root, part, [(scenes[part][0][0].track, footage.copy(random, original))])
-    held = {frozenset(split(root, 0.35, seed)[1]) for seed in range(6)}
-    assert len(held) > 2
-    assert held <= set(map(frozenset, ["ab", "cd", "ef", "g", ["h", None]]))
+    splits = [split(root, 0.35, seed) for seed in range(6)]
+    assert len({frozenset(held) for _, held, _ in splits}) > 2
+    for training, held, _ in splits:
+        assert all(pair <= training or pair <= held for pair in map(set, ["ab", "cd"]))
+        assert not any(pair & training and pair & held for pair in map(set, ["ef", ["h", None]]))
 
 
-def test_a_chain_of_doubts_is_broken_where_it_is_weakest_and_a_note_says_so(tmp_path):
-    sure = [Role("a"), Role("b"), Role("c"), Role("c"), Role("c")]
-    unsure = [Role("a", may_be=("b",)), Role("b", may_be=("a",)), Role("c", may_be=("b",)), Role("d", may_be=("c",))]
-    roles = [replace(role, t0_s=4.0 * at) for at, role in enumerate(sure + unsure)]
-    training, held, (note,) = split(cast(tmp_path / "set", scene("show.mp4", *roles)), 0.5)
-    assert (training, held) == ({"c", "d"}, {"a", "b"})
+def test_lookalikes_are_split_only_if_nothing_else_is_left_for_training(tmp_path):
+    root = cast(tmp_path / "set", scene("show.mp4", Role("a", may_be=("b",)), Role("b", 4, samples=3)))
+    training, held, (note,) = split(root, 0.25)
+    assert (training, held) == ({"b"}, {"a"})
     assert "1 pair of people who may be one is split" in note
 
 

@@ -1,0 +1,1 @@
+"""Splits a dataset into people for training and held-out people."""
