@@ -29,6 +29,8 @@ def people(
 
     If the dataset has changed since its faces were sorted into people, they are sorted again first.
     """
+    import pyarrow.compute as pc
+
     from faceloom.shards._format.replaced import Replaced
     from faceloom.shards._people.listing import list_people
     from faceloom.shards._people.run import find_people
@@ -42,12 +44,17 @@ def people(
                 f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
-        lanes, samples = Replaced(dataset, record).without(lanes), read_traits(dataset, record)
-        found = list_people(lanes, samples.track.names.take(samples.track.codes), samples.seconds)
+        replaced, samples = Replaced(dataset, record), read_traits(dataset, record)
+        current, kept_s = replaced.without(lanes), (samples.track.names.take(samples.track.codes), samples.seconds)
+        found = list_people(current, *kept_s)
+        # They are still in the tars, and a takedown needs their ids.
+        former = list_people(lanes.filter(pc.invert(pc.is_in(lanes["person"], current["person"]))), *kept_s)
+    found = [each | {"replaced": False} for each in found]
+    former = [each | {"replaced": True, "kept_s": 0.0} for each in former]
     if as_json:
-        print_json({"dataset": str(dataset), "people": found})
+        print_json({"dataset": str(dataset), "people": found + former})
         return
-    console, listed = text_console(), found if everybody else found[:_LISTED]
+    console, listed = text_console(), found + former if everybody else found[:_LISTED] + former[:_LISTED]
     table = Table(box=None, pad_edge=False)
     for heading in ("person", "name", "min kept", "min seen", "sources", "to be seen in"):
         table.add_column(
@@ -59,7 +66,9 @@ def people(
     if listed:
         console.print(table)
     kept = sum(each["kept_s"] > 0 for each in found)
-    rest = f"; --all lists the other {len(found) - len(listed):,}" if len(listed) < len(found) else ""
+    rest = f", and {len(former):,} more only in replaced footage" if former else ""
+    if unlisted := len(found) + len(former) - len(listed):
+        rest += f"; --all lists the other {unlisted:,}"
     typer.echo(f"{counted(len(found), 'person', 'people', grouped=True)}, {kept:,} with samples{rest}")
 
 
@@ -70,6 +79,8 @@ def _cells(person: Mapping[str, Any]) -> list[str]:
     where = name_moment(seen["source_key"], seen["time_s"])
     if face := seen["face"]:
         where += ", " + ("left", "middle", "right")[min(2, int(3 * (face[0] + face[2]) / 2))]
-    kept = f"{person['kept_s'] / 60:,.2f}" + ("" if person["chosen"] else " (not chosen)")
+    kept = f"{person['kept_s'] / 60:,.2f}" + (
+        " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not chosen)"
+    )
     seen_min, sources = f"{person['seen_s'] / 60:,.2f}", f"{len(person['sources']):,}"
     return [person["person"], person["name"] or "", kept, seen_min, sources, where]

@@ -245,3 +245,14 @@ def test_a_drop_follows_its_file_when_another_takes_the_name(tmp_path):
     assert bring_decisions(root, None)
     assert not bring_decisions(root, None)
     assert dropped(cut) == dropped(root) == set(ids(OTHER))
+
+
+def test_somebody_who_was_edited_out_is_listed_until_they_are_taken_down(root, run):
+    ghost = person_of(grow(root), ids(OLD)[1])
+    told = " ".join(run("people", root)[1].split())
+    assert f"{ghost} 0.00 (replaced)" in told
+    assert "4 people, 4 with samples, and 1 more only in replaced footage" in told
+    listed = json.loads(run("people", root, "--json")[1])["people"]
+    assert [each["person"] for each in listed if each["replaced"]] == [ghost]
+    take([root], Request(persons=(ghost,)))
+    assert ghost not in run("people", root)[1]
