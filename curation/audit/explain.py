@@ -27,7 +27,7 @@ from faceloom.shards._format.left_out import DROPPED, REPLACED, reasons_of
 from faceloom.shards._format.people_of_samples import lanes_with
 from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.ustar import BLOCK, padding
-from faceloom.shards._format.verdicts import read_verdicts
+from faceloom.shards._format.verdicts import read_verdicts, tell_doubt
 from faceloom.shards.dataset import DatasetRecord, tar_path
 from faceloom.storage.location import AnyPath
 
@@ -183,7 +183,7 @@ def _with_drops(dataset: Path, part: int, reasons: dict[str, str]) -> dict[str, 
     verdicts, told = read_verdicts(dataset, [part]), {}
     for row, drops in verdicts.drops.items():
         each = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
-        told[verdicts.samples["clip_id"][row].as_py()] = f"{DROPPED} ({'; '.join(each)})"
+        told[verdicts.samples["clip_id"][row].as_py()] = tell_doubt(drops) or f"{DROPPED} ({'; '.join(each)})"
     return {clip: told.get(clip, reason) for clip, reason in reasons.items()}
 
 

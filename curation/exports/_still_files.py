@@ -19,6 +19,7 @@ from faceloom.shards._format import storage
 from faceloom.shards._format.prompts import read_prompts
 from faceloom.shards._format.stills import STILL_FILE, Still, judge_stills, read_picture, read_stills
 from faceloom.shards._format.trigger import with_trigger
+from faceloom.shards._format.verdicts import tell_doubt
 
 
 @dataclass(frozen=True)
@@ -63,10 +64,11 @@ def restore_list(dataset: Path, out: Path) -> list[ExportedStill]:
 
 
 def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[[], None]) -> bool:
-    """Delete all that ``out`` has of stills which ``dataset`` has lost. Returns whether its list has changed."""
+    """Delete all that ``out`` has of stills which ``dataset`` has lost or withholds. Returns whether its list has changed."""
     staying, listed = set(read_stills(dataset)["still_id"].to_pylist()), list_stills(out)
     aside = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
     storage.remove_files([path for path in aside if path.stem not in staying])
+    staying -= {row["still_id"] for row in judge_stills(dataset) if tell_doubt(row["drops"])}
     if gone := [each for each in listed if each.still_id not in staying]:
         begin()
         _delete(out, target, gone)

@@ -11,7 +11,7 @@ from faceloom._review.state import State
 from faceloom.curation._time.words import clock
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.decisions import MOST_CHARACTERS, Action, Decision, Place, Scope
+from faceloom.shards._format.decisions import IN_DOUBT, MOST_CHARACTERS, Action, Decision, Place, Scope
 from faceloom.shards._format.places import anchors, place_of
 from faceloom.shards._format.stills import place_of_still
 from faceloom.shards._people.names import check_name
@@ -175,7 +175,9 @@ def _of_person(state: State, wish: Wish) -> dict[str, Any]:
 
 
 def _to_undo(state: State, target: str) -> list[Decision]:
-    if not (batch := _find_batch(state, state.in_force[-1].id if not target and state.in_force else target)):
+    # Nobody must bring a doubtful track back by taking back what they think is their own last step.
+    newest = next((each.id for each in reversed(state.in_force) if each.rule != IN_DOUBT), "")
+    if not (batch := _find_batch(state, target or newest)):
         raise UserError("there is nothing to undo")
     return batch
 

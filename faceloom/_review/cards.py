@@ -13,11 +13,12 @@ from faceloom._review.state import DROPPED, KEPT, LEFT_OUT, NEW, STATUSES, State
 from faceloom.curation._time.words import clock, label, reason
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.places import Rows, place_of
+from faceloom.shards._format.verdicts import tell_doubt
 
 Card = dict[str, Any]
 
 _MOST_SUGGESTIONS = 500
-_MOST_SIMILAR = 4
+_MOST_SIMILAR = 12
 _LEAST_SEEN_S = 0.5  # photos add up to less
 FACES_AT_ONCE = 60
 
@@ -72,15 +73,13 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
 def faces(state: State, person_id: str, start: int) -> Card:
     """Some lanes of a person from ``start`` on, the most doubtful first, and the people whom they resemble most."""
     people = state.people
-    rows = people.lanes_of(people.row_of(person_id))[::-1]
-    resembled = pc.value_counts(pc.list_flatten(people.lanes["may_be"].take(rows))).to_pylist()
-    ids = [each["values"] for each in sorted(resembled, key=lambda each: -each["counts"])]
-    others = [row for each in ids[:_MOST_SIMILAR] if (row := pc.index(people.ids, each).as_py()) >= 0]
+    rows = people.lanes_of(person := people.row_of(person_id))[::-1]
+    others, counts = np.unique(people.doubts[people.doubts[:, 0] == person, 1], return_counts=True)
     lanes = people.lanes.take(rows[start : start + FACES_AT_ONCE]).to_pylist()
     return {
         "total": len(rows),
         "faces": [{"id": lane["lane_id"], "sure": lane["sure"], **_where(lane)} for lane in lanes],
-        "similar": _people(state, np.array(others, np.intp)),
+        "similar": _people(state, others[np.argsort(-counts, kind="stable")[:_MOST_SIMILAR]]),
     }
 
 
@@ -92,6 +91,7 @@ def _clip(state: State, row: int, sample: Mapping[str, Any]) -> Card:
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],
         "dropped_with": sorted({str(each.of) for each in state.verdicts.drops.get(row, ())}),
+        "withheld": tell_doubt(state.verdicts.drops.get(row, ())),
         "left_out": state.left_out[row].as_py() if state.status[row] == LEFT_OUT else None,
         "caption": caption,
         "prompt": exported.prompts[row].as_py() if exported and exported.listed[row] else None,
@@ -112,6 +112,7 @@ def _still(state: State, still: Mapping[str, Any]) -> Card:
         "id": name,
         "status": still["status"],
         "dropped_with": sorted({str(each.of) for each in still.get("drops", ())}),
+        "withheld": tell_doubt(still.get("drops", ())),
         "reason": still["left_out"] if still["status"] == STATUSES[LEFT_OUT] else still["reason"],
         "caption": still["caption"] or "",
         "prompt": (state.stills.prompts or {}).get(name),

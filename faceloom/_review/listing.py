@@ -22,12 +22,13 @@ class Query(BaseModel):
 
     ``status`` is one of ``STATUSES``, or ``all``; without it, samples that are left out and people without any are hidden.
     Only photos are ``rejected``. ``sort`` is ``doubt``, ``time`` or a column.
+    A ``doubtful`` person may be the same as another one, and such a clip may show somebody who was taken down.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
     view: Literal["clips", "people", "rejected", "stills"] = "clips"
-    status: Literal["", "all", "new", "kept", "dropped", "left out", "rejected"] = ""
+    status: Literal["", "all", "new", "kept", "dropped", "left out", "rejected", "doubtful"] = ""
     person: str = ""
     source: str = ""
     text: str = ""
@@ -72,6 +73,8 @@ def _clips(state: State, query: Query) -> Rows:
     shown = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
     if query.status in STATUSES:
         shown &= state.status == STATUSES.index(query.status)
+    if query.status == "doubtful":
+        shown &= np.isin(np.arange(len(samples)), list(state.verdicts.withheld))
     if query.person:
         shown &= flags(people.by_clip(pa.array(_named(state, query.person))))
     if query.source:
@@ -94,6 +97,8 @@ def _people(state: State, query: Query) -> Rows:
         shown &= flags(pc.is_in(people.ids, pa.array(state.dropped_people, pa.string())))
     elif query.status != "all":
         shown &= clips > 0
+    if query.status == "doubtful":
+        shown &= np.bincount(people.doubts[:, 0], minlength=len(shown)) > 0
     order: Rows = np.lexsort((-people.seen_s, -clips))
     return order.compress(shown[order])
 

@@ -47,6 +47,15 @@ class People:
         """The index of the lanes."""
         return Places(self.lanes)
 
+    @cached_property
+    def doubts(self) -> Rows:
+        """``[M, 2]``: for each doubt of a lane, the two people who may be one, in both orders."""
+        may_be = self.lanes["may_be"].combine_chunks()
+        other = pc.index_in(pc.list_flatten(may_be), self.ids)
+        own = self.of_lane[np.asarray(pc.list_parent_indices(may_be).filter(other.is_valid()))]
+        pairs = np.column_stack([own, np.asarray(other.drop_null(), np.intp)])
+        return np.concatenate([pairs, pairs[:, ::-1]])
+
     def row_of(self, person: str) -> int:
         """Raises :class:`UserError` if there is nobody with this id."""
         row: int = pc.index(self.ids, person).as_py()

@@ -108,6 +108,8 @@ class Beside:
         if told := " and ".join(counted(number, noun) for noun, number in gone.items() if number):
             rest = "" if read_record(export).complete else "; run the command that made it again to complete it"
             yield f"{export}: {told} removed{rest}"
+        if followed.set_aside:
+            yield f"{export}: {counted(followed.set_aside, 'doubtful clip')} set aside"
         yield from Followed(copies=followed.copies).notes(read_record(export).target)
 
     def _is_outdated(self, page: Path) -> bool:

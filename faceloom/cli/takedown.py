@@ -17,6 +17,7 @@ from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
     from faceloom.building._derivatives.takedown import Takedown
+    from faceloom.shards._removing.people_shown import Track
     from faceloom.shards._removing.takedown import Found
 
 commands = typer.Typer()
@@ -147,7 +148,7 @@ def _dataset_lines(planned: "Takedown", found: "Found", *, plan: bool) -> Iterat
     yield from (f"  {source}" for source in found.sources[:_SHOWN])
     if len(found.sources) > _SHOWN:
         yield f"  and {counted(len(found.sources) - _SHOWN, 'more source')}, which --json lists"
-    yield from (f"  {line}" for line in chain(_track_lines(found, plan=plan), _person_lines(found)))
+    yield from (f"  {line}" for line in chain(_track_lines(found, plan=plan), _person_lines(found, plan=plan)))
     if found.analysed:
         yield f"  also covers the stored analysis of {counted(found.analysed_clips, 'clip')}, with everybody else in them"
     if found.decisions:
@@ -196,22 +197,32 @@ def _track_lines(found: "Found", *, plan: bool) -> Iterator[str]:
     yield f"to see who they are: faceloom inspect {shlex.quote(str(found.root))} {source} --by-id"
 
 
-def _person_lines(found: "Found") -> Iterator[str]:
+def _person_lines(found: "Found", *, plan: bool) -> Iterator[str]:
     """What goes besides the samples of a person, and what the user must decide or look for."""
     from faceloom.curation._time.words import clock
 
     if lanes := found.bare_lanes:
         sources = counted(len({lane.source for lane in lanes}), "source")
         yield f"also covers {counted(len(lanes), 'lane')} without samples that may show the person, in {sources}"
-    if found.doubts:
-        yield f"{counted(len(found.doubts), 'doubtful track stays', 'doubtful tracks stay')}; to remove one, add its option:"
-    for doubt in found.doubts[:_SHOWN]:
-        track = doubt.track
+
+    def describe(track: "Track") -> str:
         about = track.source[1], f"{clock(track.spans[0][0])} to {clock(track.spans[-1][1])}", track.place
-        yield f"  --track {track.name}: {', '.join(filter(None, about))} ({doubt.why})"
-    if len(found.doubts) > _SHOWN:
-        yield f"  and {counted(len(found.doubts) - _SHOWN, 'more track')}, which --json lists"
-    if sources_in_doubt := {doubt.track.source[1] for doubt in found.doubts}:
+        return f"{track.name}: {', '.join(filter(None, about))}"
+
+    def shorten(lines: Sequence[str]) -> Iterator[str]:
+        yield from lines[:_SHOWN]
+        if len(lines) > _SHOWN:
+            yield f"  and {counted(len(lines) - _SHOWN, 'more track')}, which --json lists"
+
+    if unsure := found._unsure if plan else []:
+        tracks = counted(len(unsure), "unsure track goes", "unsure tracks go")
+        yield f"{tracks}; if one shows somebody else, first split it off in `faceloom review`:"
+        yield from shorten([f"  {describe(track)} (unsure)" for track in unsure])
+    if found.doubts:
+        tracks = counted(len(found.doubts), "doubtful track stays", "doubtful tracks stay")
+        yield f"{tracks}, but out of exports and training; restore one in `faceloom review`, or remove it with its option:"
+        yield from shorten([f"  --track {describe(doubt.track)} ({doubt.why})" for doubt in found.doubts])
+    if sources_in_doubt := {track.source[1] for track in (*unsure, *(doubt.track for doubt in found.doubts))}:
         source = shlex.quote(*sources_in_doubt) if len(sources_in_doubt) == 1 else "SOURCE"
         yield f"to see who they are: faceloom inspect {shlex.quote(str(found.root))} {source} --by-id"
     yield from (f"warning: {line}" for line in found.unsearched)

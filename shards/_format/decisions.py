@@ -29,6 +29,9 @@ DECISIONS_NAME = "decisions.jsonl"
 MOST_CHARACTERS = 10_000
 """Of a caption, a name or a note."""
 
+IN_DOUBT = "takedown"
+"""The ``rule`` of a drop that a takedown has made, because the track may show its person."""
+
 Action = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo"]
 Scope = Literal["clip", "shot", "person", "stretch", "still"]
 _SCOPES: dict[Action, tuple[Scope | None, ...]] = {

@@ -4,7 +4,9 @@ It lies beside the ledger, because it changes when footage is added, and neither
 no embeddings: those stay in the stored analysis.
 """
 
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -65,6 +67,11 @@ EMBEDDING_COLUMNS = {
 are compared by its Euclidean distance. Height and turn are their medians. The best of them is shown at ``best_s``, counted
 like ``t0_s``, with the face in ``best_box``: x0, y0, x1, y1 as shares of the frame. ``stranger`` is null, unless several
 frames seem to show somebody else, as after a missed cut. It is their mean: the lane may show that person, too."""
+
+
+def is_strict(config: Mapping[str, Any]) -> bool:
+    """Whether a dataset's ``config`` has ``people.strict``."""
+    return bool(config.get("people", {}).get("strict"))
 
 
 def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:

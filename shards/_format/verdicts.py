@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards._format.cuts import read_cut_samples
-from faceloom.shards._format.decisions import Decision, Place, in_force, read_decisions
+from faceloom.shards._format.decisions import IN_DOUBT, Decision, Place, in_force, read_decisions
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import SAMPLES, SLACK_S, Places, read_samples
@@ -38,6 +38,24 @@ class Verdicts:
     drops: dict[int, list[Decision]] = field(default_factory=dict)
     kept: set[int] = field(default_factory=set)
     captions: dict[int, str] = field(default_factory=dict)
+
+    @property
+    def withheld(self) -> set[int]:
+        """The samples that a takedown has dropped as doubtful."""
+        return {row for row, drops in self.drops.items() if tell_doubt(drops)}
+
+
+def tell_doubt(drops: Iterable[Decision]) -> str | None:
+    """The reason, if a takedown has made one of these ``drops``."""
+    return "may show somebody who was taken down" if any(each.rule == IN_DOUBT for each in drops) else None
+
+
+def list_withheld(root: Path) -> set[str]:
+    """The ids of :attr:`Verdicts.withheld` in the dataset ``root``."""
+    if not tell_doubt(read_decisions(root)):
+        return set()
+    verdicts = read_verdicts(root)
+    return {verdicts.samples["clip_id"][row].as_py() for row in verdicts.withheld}
 
 
 def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:

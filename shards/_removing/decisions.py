@@ -46,15 +46,21 @@ class DecisionsLeft:
 
 
 def decisions_left(
-    root: Path, ledger: pa.Table, rows: pa.Table, lanes: Sequence[Lane], taken_down: KeptOut, names: Collection[str]
+    root: Path,
+    ledger: pa.Table,
+    rows: pa.Table,
+    lanes: Sequence[Lane],
+    taken_down: KeptOut,
+    names: Collection[str],
+    added: Sequence[Decision] = (),
 ) -> DecisionsLeft | None:
     """What stays if the dataset ``root`` loses these ``rows`` of its ``ledger`` and these ``lanes``. Nothing is written.
 
     Both tables have ``part`` and ``replaced``. ``taken_down`` has the keys of this takedown and of earlier ones, and
-    ``names`` are those of its people. None if the dataset was never reviewed.
+    ``names`` are those of its people. None if the dataset was never reviewed, and no decision is ``added``.
     Raises :class:`UserError` if a file cannot be read.
     """
-    if find_file(root, DECISIONS_NAME) is None:
+    if find_file(root, DECISIONS_NAME) is None and not added:
         return None
     before, lost = read_decisions(root), LostLanes(rows, lanes)
     losing = {*_sources(rows), *((lane.dataset, lane.source_key) for lane in lanes)}
@@ -85,7 +91,7 @@ def decisions_left(
         if now is not None and each.undoes not in removed:
             after.append(now)
     count = len(set(before) - set(after))
-    return DecisionsLeft(*people.restored(after), tuple(filter(None, removed)), count)
+    return DecisionsLeft(*people.restored([*after, *added]), tuple(filter(None, removed)), count)
 
 
 def _has_lost(place: Place, taken_down: KeptOut) -> bool:

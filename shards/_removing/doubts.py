@@ -10,6 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.decisions import Decision
 from faceloom.shards._format.receipts import KeptOut
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._removing.lanes import Lane
@@ -25,10 +26,11 @@ _SAME_S = 0.05
 
 @dataclass(frozen=True)
 class Doubt:
-    """A ``lane`` with samples about which the user must decide, and ``why``."""
+    """A ``lane`` with samples about which the user must decide, and ``why``. A new ``drop`` keeps it out until then."""
 
     lane: Lane
     why: str
+    drop: Decision | None = None
 
     @property
     def track(self) -> Track:

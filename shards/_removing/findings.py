@@ -86,8 +86,14 @@ class Found:
 
     @property
     def changes(self) -> bool:
-        """Whether anything of the ledger is to be removed."""
-        return bool(len(self.rows) or self.lanes)
+        """Whether anything of the ledger is to be removed, or to be kept out of training."""
+        return bool(len(self.rows) or self.lanes or any(each.drop for each in self.doubts))
+
+    @property
+    def _unsure(self) -> list[Track]:
+        """The tracks that go, although they may show somebody else."""
+        tracks = (track_of_lane(lane) for lane in self.lanes if lane.track and not lane.sure)
+        return sorted(tracks, key=lambda each: (each.source, each.spans))
 
     @property
     def bare_lanes(self) -> list[Track]:
@@ -143,6 +149,7 @@ class Found:
             "sources": [vars(source) for source in self.sources],
             "tracks": [each.as_json() | {"removed": self.loses(each)} for each in self.tracks],
             "lanes_without_samples": [each.as_json() for each in self.bare_lanes],
+            "unsure": [each.as_json() for each in self._unsure],
             "doubtful": [each.track.as_json() | {"why": each.why} for each in self.doubts],
             "unsearched": self.unsearched,
             "unsearched_sources": sorted({source for gap in self._gaps for source in gap.sources}),

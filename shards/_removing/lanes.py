@@ -29,6 +29,7 @@ class Lane:
     t1_s: float
     face: list[float] | None
     track: str | None
+    sure: bool
 
 
 def by_clip(lanes: Iterable[Lane]) -> defaultdict[str, list[Span]]:

@@ -12,8 +12,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.shards._format.analysis import analysed_parts
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import read_decisions
-from faceloom.shards._format.people import SCHEMA, lane_names, read_people
+from faceloom.shards._format.people import SCHEMA, is_strict, lane_names, read_people
 from faceloom.shards._format.places import committed_parts
 from faceloom.shards._format.receipts import KeptOut, key_of
 from faceloom.shards._format.storage import parquet_sources
@@ -71,13 +72,27 @@ def recognise(
     others = people["may_be"].combine_chunks()
     near = _among(pc.list_flatten(others), people["person"].filter(named).unique())
     maybe[pc.list_parent_indices(others).to_numpy()[near]] = True
+    if named.any() and any(is_strict(DatasetRecord.load(root).config) for root in roots):
+        maybe |= _among(people["person"], _find_wholes(people.filter(named)))
     maybe = _sharing(people["name"], maybe) & ~theirs
+    # No match has led to a lane that the list names, or that is the only one.
+    is_alone = len(people["name"].filter(theirs).unique()) == 1
+    sure = np.asarray(people["sure"]) | _among(people["track"], listed) | is_alone
     ends = np.cumsum([*map(len, tables)])[:-1]
+    tables = [with_columns(table, sure=pa.array(own)) for table, own in zip(tables, np.split(sure, ends), strict=True)]
     found = [
         Recognised(table, lanes_of(table.filter(own)), lanes_of(table.filter(doubtful)))
         for table, own, doubtful in zip(tables, np.split(theirs, ends), np.split(maybe, ends), strict=True)
     ]
     return found, {name for name, rows in by_name.items() if rows.any()}
+
+
+def _find_wholes(lanes: pa.Table) -> pa.Array:
+    """The people whom all ``lanes`` of some person may show. Somebody with many ids names only the largest in return."""
+    shared: dict[str, set[str]] = {}
+    for person, others in zip(lanes["person"].to_pylist(), lanes["may_be"].to_pylist(), strict=True):
+        shared.setdefault(person, set(others)).intersection_update(others)
+    return pa.array(set().union(*shared.values()), pa.string())
 
 
 def finds_people(record: DatasetRecord) -> bool:

@@ -18,7 +18,7 @@ from faceloom.shards._contents.erasing import Loss, erase_rows, read_suspect_tab
 from faceloom.shards._contents.kinds import KINDS, find_kind
 from faceloom.shards._format.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards._format.catalogue_files import erase_blocks, remove_stale
-from faceloom.shards._format.decisions import write_decisions
+from faceloom.shards._format.decisions import DECISIONS_NAME, write_decisions
 from faceloom.shards._format.inventory import forget_files, read_inventory, write_inventory
 from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.places import fragments, read_samples
@@ -335,7 +335,7 @@ class _Removal:
         decisions = None if reviewed is None else reviewed.decisions
         checksums, trusted = (self._record.checksum, new.checksum), self._survey.trusted_parts
         loss = Loss(self._root, self._next, self._rows, *checksums, people, decisions, parts, trusted)
-        for name in sorted(file_names(self._root)):
+        for name in sorted(file_names(self._root) | {DECISIONS_NAME}):  # a doubt may be the first decision
             erase = erase_rows if (kind := find_kind(name)) is None else kind.takedown
             if callable(erase):
                 erase(loss, name)

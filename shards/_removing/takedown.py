@@ -60,6 +60,7 @@ from faceloom.shards._removing.removal import (
 from faceloom.shards._removing.rows import are_kept, equal, qualify, read_ledger, sharing
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards._removing.unsearched import find_gaps, find_other_names, recall_gaps
+from faceloom.shards._removing.withholding import withhold
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.relations import find_relations, read_relations
 
@@ -154,6 +155,11 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     keys = chosen.keys(request) | chosen.content_keys(surveys) | taken_before.keys
     keys = keys.union(*(each.keys for each in people))
     staying, with_people = chosen.staying(), bool(request.persons) and any(map(finds_people, records))
+    samples = (staying.filter(are_kept(staying)).filter(pc.field("root") == number) for number in range(len(roots)))
+    is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
+    doubted = withhold(
+        roots, [doubts_in(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
+    )
     found = []
     for number, (root, survey) in enumerate(zip(roots, surveys, strict=True)):
         own = pc.field("root") == number
@@ -169,12 +175,12 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             analysed = with_analysis(survey, losing)
         shares_audio = bool(len(beside.filter(own)))
         rest = staying.filter(own)
-        lanes, samples = tuple(people[number].going), rest.filter(are_kept(rest))
-        doubts = tuple(doubts_in(root, people[number], samples, before))
+        lanes, doubts = tuple(people[number].going), doubted[number]
         keys |= {key_of("beside", each.track.name) for each in doubts if each.why == IN_CROP}
         stay = len(others.filter(own))
         lost, taken_down = rows.filter(own), KeptOut(keys | kept_out(root).keys)
-        reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons)
+        drops = [each.drop for each in doubts if each.drop]
+        reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
         gaps = tuple(find_gaps(root, rest, people[number].people, finished=finished[number])) if with_people else ()
         missed = frozenset(
             key for each in chain(done, *former.values()) if each in of_root[number] for key in each.unsearched
@@ -225,7 +231,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         )
         remove_strays(each.root, each.survey)
         is_new = not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}
-        if each.changes or (each.doubts and is_new):  # open readers learn of doubts from the record
+        if each.changes:
             doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
             withheld = [doubt.lane for doubt in each.doubts]
             receipt = remove_clips(

@@ -24,6 +24,7 @@ from faceloom.shards._contents.columns import Sources
 from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.left_out import despite, reasons_of, unwanted
 from faceloom.shards._format.receipts import KeptOut, kept_out
+from faceloom.shards._format.verdicts import list_withheld
 from faceloom.shards.dataset import DatasetRecord
 
 Scope = Literal["takedowns", "review", "all", "run"]
@@ -185,8 +186,10 @@ class _Planner:
 
     def _follows(self, clip: str) -> bool:
         """Whether the dataset leaves ``clip`` out for a reason within the scope."""
-        if clip not in self._left_out or self._scope == "takedowns":
+        if clip not in self._left_out:
             return False
+        if self._scope == "takedowns":
+            return clip in self._withheld
         return self._scope != "review" or self._left_out[clip].state is State.DROPPED
 
     def _find_bereft(self, part: int, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
@@ -239,6 +242,10 @@ class _Planner:
     @cached_property
     def _taken_down(self) -> KeptOut:
         return kept_out(self._dataset)
+
+    @cached_property
+    def _withheld(self) -> set[str]:
+        return list_withheld(self._dataset)
 
     @cached_property
     def _aside(self) -> set[str]:

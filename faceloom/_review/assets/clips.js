@@ -31,7 +31,7 @@ const clipsView = {
   pictureShape: 0.72,
   textHeight: 99,
   nothing: "No clip meets these filters.",
-  statuses: { "": "for training, or dropped", new: "not reviewed", kept: "kept", dropped: "dropped", "left out": "left out", all: "all" },
+  statuses: { "": "for training, or dropped", new: "not reviewed", kept: "kept", dropped: "dropped", doubtful: "doubtful after a takedown", "left out": "left out", all: "all" },
   keys: [["K", "keep or restore the clip, and go on"], ["D", "drop the clip, and go on"], ["S", "drop or restore the shot"],
     ["P", "drop or restore the person"], ["X", "this face is somebody else"], ["E", "edit the caption; Enter saves, Shift+Enter breaks the line"],
     ["O", "keep only this person: drop everybody else"], ...KEYS_OF_MANY, ["C, B", "move or crop the clip; take that back"], ["I", "show all columns"]],
@@ -41,6 +41,7 @@ const clipsView = {
 
   state(card) {
     if (card.status !== "dropped") return card.status === "new" ? null : card.status;
+    if (card.withheld) return "doubtful";
     const wider = card.dropped_with.filter((scope) => scope !== "clip");
     return wider.length ? `dropped with its ${wider.join(" and ")}` : "dropped";
   },
@@ -88,7 +89,7 @@ const clipsView = {
     refill(this.above, buttons(this.actions(card)));
     this.caption.show(card.id, card.caption);
     refill(this.below, facts([
-      ["Status", card.left_out ? `${this.state(card)}: ${card.left_out}` : this.state(card)],
+      ["Status", [this.state(card), card.withheld ?? card.left_out].filter(Boolean).join(": ") || null],
       cutFact(card),
       ["Near a limit", card.doubt && `${card.doubt[0]} (${card.doubt[1]})`],
       ["Words", card.words],

@@ -7,7 +7,7 @@ const peopleView = {
   pictureShape: 1,
   textHeight: 65,
   nothing: "Nobody meets these filters.",
-  statuses: { "": "with clips or stills", dropped: "dropped", all: "all" },
+  statuses: { "": "with clips or stills", doubtful: "may have a second id", dropped: "dropped", all: "all" },
   keys: [["N", "name the person"], ["M", "merge: press it on one person, then on the other"], ["F", "go to the faces; Space chooses one"],
     ["X", "split the chosen faces off"], ["P", "drop or restore the person"], ["O", "keep only this person: drop everybody else"],
     ["C, S", "show the person's clips or stills"]],

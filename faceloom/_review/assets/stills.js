@@ -52,7 +52,7 @@ const stillsView = {
     this.caption.show(card.id, card.caption);
     refill(this.below, facts([
       ["Status", card.status !== "rejected" && clipsView.state(card)],
-      [this.isOverruled(card) ? "Kept although" : "Why not used", card.reason],
+      [this.isOverruled(card) ? "Kept although" : "Why not used", card.withheld ?? card.reason],
       ["In the export", inExport(card)],
       ["Person", card.person && personFilter(card.person)],
       ["Source", whereText(card)],
