@@ -5,14 +5,14 @@
     python -m bench.people --scale 100000 1000000
 
 Precision is the share of pairs in one group that show one person. Recall is the share of pairs that show one person and are
-in one group. Each table has a row for several limits; the default's is marked.
+in one group. Each table has a row for several limits; the default's is marked. bench.lookalikes counts wrong merges.
 
 --footage: videos are built into DIR first. Without labels, it writes contact sheets and DIR/labels.csv. Fill in the column
 `label` with a name for each person, and run the same command again. Lanes without a label do not count.
 
 --photos: each use is one set. A photo's person is its folder, or else its name up to the first underscore. Each photo is a
 good lane of its own source, though it has only one frame. A set's people are split in halves; the limit that is best for one
-half is tried on the other. Then come wrong merges by the number of people.
+half is tried on the other.
 
 --scale: all of `find_people`, from the files of a made-up dataset. A tenth of the tracks are of one person. The others'
 people have ten on average. Each video has 50 tracks, two at a time, and a fifth of all are poor.
@@ -41,8 +41,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
-from faceloom.shards._people.grouping import Links, sort_into_people
-from faceloom.shards._people.lanes import Lanes, read_lanes
+from faceloom.shards._people.lanes import LANES, Lanes, read_lanes
 from faceloom.shards._people.run import LIMITS, find_people, grouped, limit_of
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
 
@@ -90,12 +89,11 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     names = np.array([known.get(lane, "") for lane in lanes.rows["lane_id"].to_pylist()])
     truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
-    for share in _SHARES:
-        person, sure, may_be = grouped(lanes, share * default)
+    for share, strict in ((1, False), *((share, True) for share in _SHARES)):
+        person, sure, may_be = grouped(lanes, share * default, strict=strict)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
-        print(
-            f"{share * default:.3f}{'*' * bool(share == 1)}", *(_cell(truth[at], person[at]) for at in sets), sep=" | "
-        )
+        mark = "*" * bool(share == 1) if strict else " without people.strict"
+        print(f"{share * default:.3f}{mark}", *(_cell(truth[at], person[at]) for at in sets), sep=" | ")
         if share == 1:
             # What a takedown of each person's largest group would find.
             main = {name: np.bincount(person[truth == name]).argmax() for name in set(truth[labelled])}
@@ -137,42 +135,63 @@ def _sheets(dataset: Path, lanes: Lanes, person: np.ndarray, work: Path, labels:
         writer.writerows([at, row["lane_id"], row["group"], ""] for at, row in enumerate(rows))
 
 
-def _embedded(folders: Sequence[Path], work: Path) -> tuple[np.ndarray, np.ndarray]:
-    """Embedding and person of each photo with a face in its middle. They are kept in ``work``."""
+def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) -> tuple[np.ndarray, ...]:
+    """Embedding, person and skin's L* of the photos with a face in the middle, ``each`` a person. ``work`` keeps them."""
     from faceloom.curation._vision.faces import CensusConfig, FaceFinder
     from faceloom.curation._vision.recognition import Embedder
     from faceloom.curation.footage.given_files import read_image
+    from faceloom.curation.measure.occlusion import skin_colours, skin_points
+    from faceloom.landmarks.geometry import read_geometry
     from faceloom.weights.models import model_path
 
     by_person = defaultdict(list)
     for folder in folders:
         for path in sorted(folder.rglob("[!.]*.jpg")):
             by_person[path.stem.split("_")[0] if path.parent == folder else path.parent.name].append(path)
-    photos = [(name, path) for name, paths in by_person.items() for path in paths[:_PHOTOS_EACH]]
-    kept = work / f"photos-{hashlib.sha256(repr(photos).encode()).hexdigest()[:8]}.npz"
+    photos = [(name, path) for name, paths in by_person.items() for path in paths[:each]]
+    kept = work / f"faces-{hashlib.sha256(repr(photos).encode()).hexdigest()[:8]}.npz"
     if not kept.exists():
-        finder, embedder = FaceFinder(model_path("face_landmarker", "bench.people"), CensusConfig()), Embedder()
-        found = []
+        task_file = model_path("face_landmarker", "bench.people")
+        finder, embedder = FaceFinder(task_file, CensusConfig()), Embedder()
+        found, points = [], skin_points(read_geometry(task_file))[0]
         for name, path in photos:
             picture = read_image(path)
             y, x = np.array(picture.shape[:2]) / 2
-            faces = [face for face in finder.census(picture) if face.box.x0 < x < face.box.x1 and face.box.y0 < y]
-            found += [(embedder.embed(picture, face), name) for face in faces[:1]]
-        np.savez(kept, embeddings=[each for each, _ in found], names=[name for _, name in found])
+            faces = [face for face in finder._glance(picture) if face.box.x0 < x < face.box.x1 and face.box.y0 < y]
+            if face := max(faces, key=lambda face: face.box.area, default=None):
+                skin = cv2.cvtColor(skin_colours(picture, face, points)[None] / 255, cv2.COLOR_RGB2Lab)
+                found.append((embedder.embed(picture, face), name, np.median(skin[..., 0])))
+        np.savez(kept, *zip(*found, strict=True))
     with np.load(kept) as stored:
-        print(f"\n{folders[0]}: a face in {len(stored['names'])} of {len(photos)} photos")
-        return stored["embeddings"], _numbers(stored["names"])
+        embeddings, names, lightness = stored.values()
+    print(f"\n{folders[0]}: a face in {len(names)} of {len(photos)} photos")
+    return embeddings, _numbers(names), lightness
+
+
+def make_lanes(embeddings: np.ndarray) -> Lanes:
+    """Good lanes with these ``embeddings[N, D]``, each in a source of its own."""
+    count = len(embeddings)
+    same = {
+        "dataset": "set",
+        "t0_s": 0.0,
+        "t1_s": 6.0,
+        "frames": 7,
+        "face_height_px": 200.0,
+        "turn_deg": 0.0,
+        "aside": False,
+    }
+    columns = {field.name: pa.repeat(pa.scalar(same.get(field.name), field.type), count) for field in LANES}
+    rows = pa.table(columns | dict.fromkeys(("lane_id", "source_key"), pa.array(np.arange(count)).cast(pa.string())))
+    return Lanes(rows, embeddings.astype(np.float16), np.zeros(0, np.int64), np.zeros((0, 0), np.float16))
 
 
 def _of_photos(embeddings: np.ndarray, limit: float) -> np.ndarray:
-    none = np.zeros((0, 2), np.int64)
-    links = Links(none, none, np.full(len(embeddings), -1))
-    return sort_into_people(embeddings, np.ones(len(embeddings), bool), links, limit).of_lanes()
+    return grouped(make_lanes(embeddings), limit, strict=True)[0]
 
 
 def photos(folders: Sequence[Path], work: Path) -> None:
-    """Print the scores of a set of photos, and how wrong merges grow."""
-    (embeddings, truth), default = _embedded(folders, work), LIMITS["dlib"]
+    """Print the scores of a set of photos."""
+    (embeddings, truth, _), default = embed_photos(folders, work), LIMITS["dlib"]
     for share in _SHARES:
         print(
             f"{share * default:.3f}{'*' * bool(share == 1)} | {_cell(truth, _of_photos(embeddings, share * default))}"
@@ -182,25 +201,6 @@ def photos(folders: Sequence[Path], work: Path) -> None:
         tried = {limit: scores(truth[one], _of_photos(embeddings[one], limit)) for limit in _SHARES * default}
         best = max(tried, key=lambda limit: (min(tried[limit][0], 0.98), tried[limit][1], -limit))
         print(f"best for one half: {best:.3f}; the other: {_cell(truth[other], _of_photos(embeddings[other], best))}")
-    random, people = np.random.default_rng(0), truth.max() + 1
-    for count in (*(count for count in (10, 30, 100) if count < people), people):
-        draws = (np.isin(truth, random.choice(people, count, replace=False)) for _ in range(10))
-        precision = np.mean([scores(truth[at], _of_photos(embeddings[at], default))[0] for at in draws])
-        print(f"{count} people: precision {precision:.3f}")
-    lengths = np.square(embeddings).sum(axis=1)
-    squares = lengths[:, None] + lengths - 2 * embeddings @ embeddings.T
-    members = np.eye(people)[truth] / np.bincount(truth)
-    for what, apart in (
-        ("single photos", squares[truth[:, None] < truth]),
-        ("all photos", (members.T @ squares @ members)[np.triu_indices(people, 1)]),
-    ):
-        near = int((apart <= default**2).sum())
-        print(
-            f"by {what}, {near} of {len(apart):,} pairs of two people are within the limit; nearest {apart.min() ** 0.5:.3f}"
-        )
-        if near:
-            shares = (f"{1 - (1 - near / len(apart)) ** (n - 1):.1%} of {n:,}" for n in (10, 100, 1000, 10_000))
-            print(f"  at that rate, somebody else is within the limit of {', '.join(shares)} people")
 
 
 def _made_up_videos(count: int) -> Iterator[list[dict]]:
@@ -265,7 +265,9 @@ def _write_made_up(root: Path, count: int) -> None:
         write_analysis(root, part, tables, ledger_path(root, part).read_bytes())
     manifest = ManifestSummary.of("", count // _IN_VIDEO, _IN_BLOCK // _IN_VIDEO)
     known = {"config_fingerprint": "", "fingerprints": {}, "licences": ()}
-    DatasetRecord(complete=True, config={"people": {"find": True}}, manifest=manifest, **known).save(root)
+    DatasetRecord(complete=True, config={"people": {"find": True, "strict": True}}, manifest=manifest, **known).save(
+        root
+    )
 
 
 def _measured(root: Path) -> str:

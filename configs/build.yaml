@@ -43,6 +43,7 @@ curate:
     keep: best                   # default all; exports and training leave out proxies and re-uploads
   people:
     find: true                   # default false; faces get embeddings, which are biometric data, and are sorted into people
+    strict: true                 # default false; an unsure match does not join two sources
   motion:
     own: true                    # default false; what the camera does, or the noise of the landmarks, is no motion
     measure_noise: true          # default false; that noise is not guessed from the skin

@@ -17,6 +17,9 @@ class PeopleConfig(Section):
     """The recognition network. ``dlib`` is downloaded; you must supply the file of the others."""
     max_distance: float | None = Field(None, gt=0)
     """Groups of faces are one person if their embeddings are at most this far apart. By default, the network's own limit."""
+    strict: bool = Field(False, exclude_if=lambda strict: not strict)
+    """Only a sure match joins the faces of two sources, with a limit that falls where many people look alike. Other matches
+    get ids of their own, and review offers them."""
     photos: tuple[str, ...] = Field((), exclude_if=lambda photos: not photos)
     """The sha256 of each photo that a build was begun with. ``--person`` sets it."""
     max_photo_distance: float | None = Field(None, gt=0, exclude_if=lambda distance: distance is None)

@@ -63,12 +63,16 @@ def names_of(rows: pa.Table) -> pa.ChunkedArray:
     return pc.binary_join_element_wise(rows["dataset"], rows["person_id"], "/")
 
 
+def number_files(rows: pa.Table) -> Ints:
+    """A number for each lane, which is the same within one version of a source."""
+    names = (name for name in ("dataset", "source_key", REPLACED_IN) if name in rows.column_names)
+    return codes(pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in names), "\0"))
+
+
 def seen_at_once(rows: pa.Table) -> Ints:
     """The pairs of lanes, ``[P, 2]``, that a source shows at the same time in different places."""
     placed = np.flatnonzero(pc.is_valid(rows["face"]))
-    of_file = [name for name in ("dataset", "source_key", REPLACED_IN) if name in rows.column_names]
-    rows = rows.select([*of_file, "t0_s", "t1_s", "face"]).take(placed)
-    source = codes(pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in of_file), "\0"))
+    source, rows = number_files(rows)[placed], rows.select(["t0_s", "t1_s", "face"]).take(placed)
     t0_s, t1_s = rows["t0_s"].to_numpy(), rows["t1_s"].to_numpy()
     t1_s = np.where(t1_s == PHOTO_S, _AT_ONCE_S, t1_s)
     boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)

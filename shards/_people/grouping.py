@@ -46,11 +46,17 @@ def sort_into_people(embeddings: NDArray[np.floating], good: NDArray[np.bool_], 
 
 
 def add_to_people(
-    embeddings: NDArray[np.floating], good: NDArray[np.bool_], links: Links, limit: float, known: Ints
+    embeddings: NDArray[np.floating],
+    good: NDArray[np.bool_],
+    links: Links,
+    limit: float,
+    known: Ints,
+    again: NDArray[np.bool_] | bool = False,
 ) -> Groups:
     """Like :func:`sort_into_people`, if most lanes have the number of a person in ``known``, and new lanes have -1.
 
     Known lanes of one person stay together. Only the people who are near a new lane are compared, and they may unite.
+    So are the people of the lanes ``again``.
     """
     groups, is_new = Groups(embeddings, links.apart, links.exclusive), known < 0
     decides = good | ~np.isin(known, known[good])
@@ -68,7 +74,7 @@ def add_to_people(
         found = groups.nearest(some, among[~np.isin(among, some)], _CHOICES, reach)[0]
         return np.union1d(some, found[found >= 0])
 
-    firm, new = list_groups(good), list_groups(is_new)
+    firm, new = list_groups(good), list_groups(is_new | again)
     poor = np.setdiff1d(list_groups(~good), firm, assume_unique=True)
     changed = link(groups, add_near(new[np.isin(new, firm)], firm, limit), limit)
     # A poor face may have waited for a good view of its person.
@@ -77,7 +83,7 @@ def add_to_people(
     link(groups, add_near(groups.remaining(waiting), groups.remaining(poor), _AMONG_POOR * limit), _AMONG_POOR * limit)
     own = groups.of_lanes()
     members = np.concatenate([np.unique(own[carried]), carried])
-    _merge(groups, members, own[members])
+    merge_all(groups, members, own[members])
     return groups
 
 
@@ -85,7 +91,7 @@ def _connect(groups: Groups, pairs: Ints) -> None:
     """Unite the single lanes that ``pairs`` connect."""
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (len(groups.sizes),) * 2)
     linked = np.flatnonzero(np.bincount(pairs.ravel()))
-    _merge(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
+    merge_all(groups, linked, scipy.sparse.csgraph.connected_components(edges, directed=False)[1][linked])
 
 
 def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
@@ -112,10 +118,10 @@ def _attach(groups: Groups, poor: Ints, people: Ints, limit: float) -> None:
                 named.setdefault(person, []).append(own)
     moved = poor[joined[poor] != poor]
     members = np.concatenate([np.unique(joined[moved]), moved])
-    _merge(groups, members, joined[members])
+    merge_all(groups, members, joined[members])
 
 
-def _merge(groups: Groups, members: Ints, labels: Ints) -> None:
+def merge_all(groups: Groups, members: Ints, labels: Ints) -> None:
     """Like :meth:`Groups.merge`, for any number of groups in little memory. The first of each label stays."""
     order = np.argsort(labels, kind="stable")
     members = members[order]

@@ -21,6 +21,7 @@ from faceloom.shards._format.people import (
     PEOPLE_NAME,
     SCHEMA,
     has_choice,
+    is_strict,
     read_people,
     with_choice,
     write_people,
@@ -29,12 +30,14 @@ from faceloom.shards._format.places import fragments
 from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.reviewed_people import REVIEWED, SPLIT_OFF, as_found, is_reviewed
 from faceloom.shards._format.worse_copies import base_of
-from faceloom.shards._people.doubts import doubts
+from faceloom.shards._people.crowding import narrow_limits
+from faceloom.shards._people.doubts import find_doubts
 from faceloom.shards._people.evidence import evidence, names_of
 from faceloom.shards._people.grouping import add_to_people, sort_into_people
 from faceloom.shards._people.ids import give_ids
 from faceloom.shards._people.index import Ints
 from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes
+from faceloom.shards._people.parting import part_groups
 from faceloom.shards._people.reviewing import relinked, reviewed, shows
 from faceloom.shards._people.writing import changing_people
 from faceloom.shards.dataset import DatasetRecord
@@ -73,7 +76,7 @@ def find_people(root: Path, command: str = "people", reused: Path | None = None)
         if is_outdated := _is_outdated(before, record):
             Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
             lanes = read_lanes(root)
-            rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before)
+            rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
             del lanes
             earlier = _earlier(before)
             if reused is not None:  # behind its own, which count first
@@ -98,7 +101,8 @@ def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     Blocks that are damaged or not committed are skipped.
     """
     lanes = read_lanes(root, parts, skip_damaged=True)
-    found = grouped(lanes, limit_of(DatasetRecord.load(root).config), before)
+    config = DatasetRecord.load(root).config
+    found = grouped(lanes, limit_of(config), before, strict=is_strict(config))
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
 
 
@@ -134,22 +138,31 @@ def _earlier(people: pa.Table) -> pa.Table:
     return pa.table({"lane_id": people["lane_id"], "person": as_found(people)["person"], **flags})
 
 
-def grouped(lanes: Lanes, limit: float, before: pa.Table | None = None) -> tuple[Ints, pa.Array, pa.ListArray]:
+def grouped(
+    lanes: Lanes, limit: float, before: pa.Table | None = None, *, strict: bool = False
+) -> tuple[Ints, pa.Array, pa.ListArray]:
     """For each lane the number of its person, whether that is sure, and the numbers of those whom it may show.
 
     A large dataset that has grown a little goes on from its table ``before``. All doubts are found anew in any case.
+    If it is ``strict``, only sure matches join two sources.
     """
     good, links = evidence(lanes, limit)
-    known = np.full(len(good), -1)
-    if before is not None and len(before) >= _LEAST_KNOWN:
-        known = codes(as_found(before)["person"].take(pc.index_in(lanes.rows["lane_id"], before["lane_id"])))
+    known, doubted = np.full(len(good), -1), np.zeros(len(good), bool)
+    if before is not None and len(before):
+        was = as_found(before).select(["person", "may_be"]).take(pc.index_in(lanes.rows["lane_id"], before["lane_id"]))
+        known, doubted = codes(was["person"]), pc.list_value_length(was["may_be"]).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # NumPy cannot use what Arrow has freed
     if (count := np.count_nonzero(known >= 0)) >= _LEAST_KNOWN and len(known) - count <= _MOST_NEW * count:
-        groups = add_to_people(lanes.embeddings, good, links, limit, known)
+        # The parts of a group must find each other again, or they would count as a crowd.
+        groups = add_to_people(lanes.embeddings, good, links, limit, known, doubted & strict)
     else:
         groups = sort_into_people(lanes.embeddings, good, links, limit)
-    sure, may_be = doubts(lanes, good, groups, limit)
-    people, person = np.unique(groups.of_lanes(), return_inverse=True)
+    own, doubts = groups.of_lanes(), find_doubts(lanes, good, groups, limit)
+    if strict and len(own):
+        limits = narrow_limits(groups, good, limit)
+        del groups  # as large as all embeddings
+        own, doubts = part_groups(lanes, own, limits, doubts, links.same, known, limit)
+    (people, person), (sure, may_be, _) = np.unique(own, return_inverse=True), doubts
     starts = np.searchsorted(may_be[:, 0], np.arange(len(person) + 1)).astype(np.int32)
     return person, pa.array(sure), pa.ListArray.from_arrays(starts, np.searchsorted(people, may_be[:, 1]))
 
