@@ -100,7 +100,10 @@ def test_every_file_is_declared_and_the_results_are_whole(made):
     for name in ("cut", "full", "repacked", "taken"):
         assert [path.name for path in (folder / name).iterdir() if find_kind(path.name) is None] == []
         assert verify(folder / name) == []
-        assert faceloom.open(folder / name).samples()["prompt"].to_pylist() == ["zxq, a man in a car"]
+        # All samples show one man under two names, so the others are doubtful after a takedown.
+        assert faceloom.open(folder / name).samples()["prompt"].to_pylist() == ["zxq, a man in a car"] * (
+            name != "taken"
+        )
     columns = ["source_key", "caption", "caption_from", "person", "left_out"]
     before, after = (faceloom.open(folder / name).samples(columns, scope="stored") for name in ("reviewed", "cut"))
     # A new cut is measured again, and this move is too slight to be sure of.
