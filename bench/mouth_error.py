@@ -10,7 +10,9 @@ Padding does not count. The reference, held still, is the baseline.
     faceloom build FOOTAGE --out talks --set face.encoder=patches
     faceloom encode talks --config demo
     faceloom shards repack talks --out training --shuffle 0 --hold-out-people 0.3
-    python -m bench.mouth_error training training-held-out --out runs
+    python -m bench.mouth_error training training-held-out --out runs --set stages.base.steps=1500
+
+The last command takes 19 CPU minutes.
 """
 
 import argparse
