@@ -8,6 +8,8 @@ import cv2
 
 from faceloom.errors import UserError
 from faceloom.evaluation.pairs import VIDEOS, Pair, _by_stem
+from faceloom.shards._format.derivatives import Derivative, register
+from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.index import DamageError
@@ -36,6 +38,7 @@ def write_inputs(dataset: Path, folder: Path, most: int) -> list[str]:
         if not all(map(CLIP_ID.fullmatch, chosen)):  # files are named after them
             raise DamageError(f"{dataset} has a sample without a valid id")
         _claim(folder, chosen)
+        register(root := find_dataset(dataset), Derivative.at(root, "evaluation", folder))
         for name, number in chosen.items():
             video = samples.read_file(number, "video.mp4")
             portrait, driving = _name_files(folder, name)

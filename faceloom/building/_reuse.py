@@ -91,7 +91,7 @@ class EarlierBuild:
         Raises :class:`UserError` if the new one may have such clips already.
         """
         taken_down = kept_out(self.dataset)
-        missed = taken_down.keys - kept_out(self.new).keys
+        missed = kept_out(self.new).find_lacking(taken_down.keys)
         if missed and ClipTable(self.new).parts:
             command = shlex.join(["faceloom", "takedown", str(self.dataset), str(self.new)])
             # A track is known by the id of its first sample, which another cut does not share.
@@ -121,7 +121,7 @@ class EarlierBuild:
 
     def pass_on_takedowns(self) -> None:
         """Give the new dataset the receipts of the earlier one. Raises :class:`UserError` like :meth:`taken_down`."""
-        if self.taken_down().keys <= kept_out(self.new).keys:
+        if not kept_out(self.new).find_lacking(self.taken_down().keys):
             return
         make_folder(self.new)
         with writing(self.new, "build", "build"):

@@ -104,7 +104,11 @@ def _forget(dataset: Path, names: list[str]) -> None:
             if name == DERIVATIVES_FOLDER:
                 from faceloom.building._derivatives.finding import forget_gone
 
-                typer.echo(f"forgot {', '.join(forget_gone(dataset)) or 'nothing: all are still there'}", err=True)
+                gone, rest = (
+                    ", ".join(forget_gone(dataset)),
+                    "takedowns find what was made from these only if you name it",
+                )
+                typer.echo(f"forgot {gone}; {rest}" if gone else "all derivatives are still there", err=True)
                 continue
             lost = forget_lost(dataset, name)
             typer.echo(f"{name} is accepted as it is, with {counted(len(lost), 'lost file')}", err=True)

@@ -28,7 +28,7 @@ _VOICE = "the person's voice and words, if the samples that stay in these source
 _NOT_REACHED = (
     "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
     "other audit pages and contact sheets",
-    "backups, copies and independent builds of the same footage that were not named",
+    "backups, exports that you have copied or moved, and independent builds of the same footage, unless they were named",
     "the caches of stopped readers, other trainers and Hugging Face datasets",
     "exports, repacks, second cuts and runs that were made by an older version, or without write access to the dataset",
     "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
@@ -91,6 +91,12 @@ def takedown(
             help="Also remove it from all exports, repacks, second cuts and runs that were made from them.",
         ),
     ] = False,
+    checked: Annotated[
+        bool,
+        typer.Option(
+            "--checked", help="Record that you have looked through all that could not be searched, and found nothing."
+        ),
+    ] = False,
 ) -> None:
     """Remove all clips and samples of a source, person, track or licence, and keep them out of later runs.
 
@@ -104,7 +110,7 @@ def takedown(
     with spreading("searching" if plan else "taking down", address):
         reach = Reach(datasets, everywhere=everywhere)
         with reserved([] if plan else reach.datasets):
-            planned = Takedown(reach, datasets, request)
+            planned = Takedown(reach, datasets, request, checked=checked)
             for each in () if as_json else planned.findings.found:
                 _say(_dataset_lines(planned, each, plan=plan))
             receipts, lines = ({}, []) if plan else planned.carry_out(reason)
@@ -166,6 +172,8 @@ def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
         how = "" if all(each.problem for each in planned.left) else "; name them too, or add --everywhere"
         yield f"these may still hold it{how}:"
         yield from (f"  {each.path}: {each.problem or f'{each.entry.kind} of {each.origin}'}" for each in planned.left)
+    if "unsearched" in planned.count_left():
+        yield "if you have looked through what was not searched, and it is not there, add --checked"
     verb = "would be" if plan else "is"
     left = ", ".join(counted(count, _LEFT[name]) for name, count in planned.count_left().items())
     yield (

@@ -19,7 +19,7 @@ from faceloom.storage.location import is_remote, location
 logger = getLogger(__name__)
 
 DERIVATIVES_FOLDER = "derivatives"
-Kind = Literal["export", "repack", "second cut", "run"]
+Kind = Literal["export", "repack", "second cut", "run", "evaluation"]
 
 
 class Derivative(SealedRecord):

@@ -30,6 +30,8 @@ from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import is_remote
 
 RECEIPT_FILES = "[!.]*.json"
+SPARED = "spared-"
+"""Stands before the key of a track whose id means another track in this dataset."""
 COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",
@@ -60,6 +62,8 @@ class Receipt(SealedRecord):
     """How many ``derivatives`` it did not reach, places are ``unsearched``, and tracks are ``doubtful``."""
     unsearched: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
     """The keys of these places. Without the person's embeddings, no later search can make up for them."""
+    checked: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
+    """The keys of the places in which the user has looked instead."""
     runs: tuple[str, ...] = Field((), exclude_if=lambda runs: not runs)
     """The training runs that had any of the samples, by their files in ``derivatives/``."""
 
@@ -77,7 +81,7 @@ def key_of(kind: str, name: str) -> str:
     down from it that nothing would recognise in another window. A ``lane`` that was taken down, and one that is
     ``doubtful``, have their :func:`lane_names`. A track that stays is ``beside`` a person whom its crop may show.
     A source has ``lost`` something if any of its rows went. An ``archive`` is named by its path.
-    See also :func:`make_content_keys`.
+    See also :func:`make_content_keys`, and ``_removing/identity.py``.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
@@ -105,6 +109,11 @@ class KeptOut:
     """What must not come into a dataset. Empty, and false, if nothing was ever taken down."""
 
     keys: frozenset[str]
+
+    @classmethod
+    def of(cls, receipts: Iterable[Receipt]) -> "KeptOut":
+        """What these ``receipts`` keep out."""
+        return cls(frozenset(key for receipt in receipts for key in receipt.keys))
 
     def __bool__(self) -> bool:
         return bool(self.keys)
@@ -141,6 +150,11 @@ class KeptOut:
             return False
         is_known = key_of("known", f"{checksum} {source}") in self.keys
         return key_of("content", checksum) in self.keys or (key_of("partial", checksum) in self.keys and not is_known)
+
+    def find_lacking(self, keys: Iterable[str]) -> frozenset[str]:
+        """The ``keys`` of another dataset whose takedown this one has not had."""
+        plain = (key.removeprefix(SPARED) for key in keys)
+        return frozenset(key for key in plain if key not in self.keys and SPARED + key not in self.keys)
 
     def knows(self, kind: str) -> bool:
         """Whether there is any key of this ``kind``."""
@@ -202,7 +216,7 @@ def read_receipts(root: Path) -> list[Receipt]:
 
 def kept_out(root: Path) -> KeptOut:
     """What the receipts of a dataset keep out of it. Raises :class:`UserError` like :func:`read_receipts`."""
-    return KeptOut(frozenset(key for receipt in read_receipts(root) for key in receipt.keys))
+    return KeptOut.of(read_receipts(root))
 
 
 def refuse_put_back(root: Path, rows: pa.Table) -> None:

@@ -19,8 +19,9 @@ from faceloom.shards._format.receipts import (
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._removing.contents import find_same_content, list_content_keys
 from faceloom.shards._removing.findings import Request
+from faceloom.shards._removing.identity import find_namesakes, find_same_tracks, find_taken_down, list_track_keys
 from faceloom.shards._removing.lanes import Lane
-from faceloom.shards._removing.rows import add_stored_checksums, are_kept, equal, qualify, sharing
+from faceloom.shards._removing.rows import add_stored_checksums, are_kept, equal, join, qualify, sharing
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards.relations import SCHEMA as RELATIONS
 from faceloom.shards.relations import clip_of, related
@@ -34,9 +35,9 @@ class Choice:
     """Which rows of a ledger are chosen, and why; the reason is empty for the others."""
 
     def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
-        self._ledger, self._before = ledger, taken_before
+        self._ledger, self._before, self._roots = ledger, taken_before, ledger["root"].to_numpy()
         self.why = np.full(len(ledger), "", dtype=object)
-        self._taken_before = taken_before.rows(ledger)
+        self._taken_before = find_taken_down(ledger, taken_before)
         self.why[self._taken_before] = "taken down"
         self._with_lanes = np.zeros(len(ledger), bool)
         """The own rows of clips that lose a lane."""
@@ -76,21 +77,31 @@ class Choice:
                     missing.append(f"the {kind} {name!r}")
         return missing
 
-    def add_tracks(self, samples: Sequence[str]) -> list[str]:
-        """Choose the tracks of ``samples``, or their clips if they have none. Returns those samples that nothing has."""
-        missing, tracks = [], track_of(self._ledger)
+    def add_tracks(self, samples: Sequence[str], root: int | None = None) -> list[str]:
+        """Choose the tracks of ``samples``, or their clips if they have none. Returns those samples that nothing has.
+
+        An id means what it does in the dataset ``root``, by default in the first one that has it.
+        """
+        missing = []
         for name in samples:
             named = equal(self._ledger["clip_id"], name) | equal(self._ledger["track"], name)
-            self._add(sharing(tracks, named), "track")
             if not named.any():
                 missing.append(f"the sample {name!r}")
+                continue
+            # If it has gone from there, the receipt says what it meant.
+            first = 0 if key_of("track", name) in self._before.keys else self._roots[named].min()
+            self._add(
+                find_same_tracks(self._ledger, named & (self._roots == (first if root is None else root))), "track"
+            )
         return missing
 
-    def add_lanes(self, rows: Collection[str], lanes: Sequence[Lane]) -> None:
-        """Choose the tracks and clips with the ids ``rows``, and note the clips that lose one of ``lanes``."""
-        ids, tracks = self._ledger["clip_id"], track_of(self._ledger)
-        names = pa.array(rows, pa.string())
-        self._add(sharing(tracks, pc.or_(pc.is_in(ids, names), pc.is_in(tracks, names)).to_numpy()), _RECOGNISED)
+    def add_lanes(self, root: int, rows: Collection[str], lanes: Sequence[Lane]) -> None:
+        """Choose the tracks and clips with the ids ``rows`` in ``root``, and note the clips that lose one of ``lanes``."""
+        if not rows and not lanes:
+            return
+        ids, names = self._ledger["clip_id"], pa.array(rows, pa.string())
+        named = pc.or_(pc.is_in(ids, names), pc.is_in(track_of(self._ledger), names)).to_numpy()
+        self._add(find_same_tracks(self._ledger, named & (self._roots == root)), _RECOGNISED)
         self._with_lanes |= pc.is_in(ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
 
     def add_people(self, clips: Sequence[str], relations: Sequence[pa.Table]) -> list[str]:
@@ -108,28 +119,35 @@ class Choice:
 
     def add_relabelled(self, derived: Collection[int]) -> None:
         """Choose the same clips in the ``derived`` datasets, which may have been made before a label was corrected."""
-        is_derived = np.isin(self._ledger["root"].to_numpy(), list(derived))
-        for why in ("person", "may show the person", "licence") if derived else ():
-            self._add(sharing(clip_of(self._ledger), (self.why == why) & ~is_derived) & is_derived, why)
+        is_derived = np.isin(self._roots, list(derived))
+        if not is_derived.any() or 0 in derived:
+            return
+        clips = _name_clips(self._ledger)
+        for why in ("person", "may show the person", "licence"):
+            self._add(sharing(clips, (self.why == why) & ~is_derived) & is_derived, why)
+        has_returned = sharing(clips, ~is_derived)  # with another licence
+        self._add(self._before.among("unlicensed", clips) & ~has_returned, "licence")
 
     def add_duplicates(self) -> None:
         """Choose files with the same bytes as a source of which nothing stays, except originals that name another person."""
         unnamed = pc.is_null(pc.coalesce(qualify(self._ledger, "person_id"), self._ledger["may_show"])).to_numpy()
         duplicate = pc.is_valid(qualify(self._ledger, "duplicate_of")).to_numpy()
-        self._add(find_same_content(self._ledger, self._of_whole_sources()) & unnamed, "copy")
+        self._add(find_same_content(self._ledger, self._of_whole_files()) & unnamed, "copy")
         self._add(self._same_bytes(self._of_whole_sources()) & (unnamed | duplicate), "copy")
 
     def add_copies(self, relations: Sequence[pa.Table]) -> None:
         """Choose the copies of what is chosen, unless it is chosen for its licence alone."""
         best = pc.coalesce(self._of_relations("copy_of", relations), track_of(self._ledger))
-        chosen = best.filter(pa.array((self.why != "") & (self.why != "licence"))).unique()
-        self._add(pc.is_in(best, chosen).to_numpy(zero_copy_only=False), "copy")
+        chosen = (self.why != "") & (self.why != "licence")
+        self._add(sharing(best, chosen) & ~find_namesakes(self._ledger, chosen), "copy")
 
-    def add_same_footage(self, copies: pa.Table) -> None:
-        """Like :meth:`add_copies`, for the ``copies`` that a build has found."""
-        footage = copies["footage"].take(pc.index_in(track_of(self._ledger), copies["track"].combine_chunks()))
-        chosen = footage.filter(pa.array((self.why != "") & (self.why != "licence"))).drop_null().unique()
-        self._add(pc.is_in(footage, chosen).to_numpy(zero_copy_only=False), "copy")
+    def add_same_footage(self, root: int, copies: pa.Table) -> None:
+        """Like :meth:`add_copies`, for the ``copies`` that the build of the dataset ``root`` has found."""
+        if len(copies):
+            footage = copies["footage"].take(pc.index_in(track_of(self._ledger), copies["track"].combine_chunks()))
+            known = footage.is_valid().to_numpy() & (self._roots == root)
+            found = known & sharing(footage, known & (self.why != "") & (self.why != "licence"))
+            self._add(find_same_tracks(self._ledger, found), "copy")
 
     def add_replaced(self) -> None:
         """Choose the replaced rows of sources that lose anything. They may show the same face under other ids."""
@@ -157,8 +175,9 @@ class Choice:
         found |= {key_of("source", name) for name in sources.filter(pa.array(whole)).unique().to_pylist()}
         # The id of a clip would also bar its other tracks, which name it as their ``of_clip``.
         alone = self._single_tracks()
-        tracks = self._ledger["track"].filter(pa.array(alone & ~(whole & self._taken_before)))
-        found |= {key_of("track", track) for track in tracks.to_pylist()}
+        found.update(list_track_keys(self._ledger, alone & ~(whole & self._taken_before)))
+        unlicensed = _name_clips(self._ledger.filter((self.why == "licence") & are_kept(self._ledger)))
+        found |= {key_of("unlicensed", clip) for clip in unlicensed.unique().to_pylist()}
         closed = self._closed() | self._same_bytes((self.why == _RECOGNISED) | (self._with_lanes & (self.why == "")))
         # Another build of the footage has other ids for these rows.
         closed |= gone & ~whole & self._ledger["revision"].is_valid().to_numpy()
@@ -171,9 +190,9 @@ class Choice:
         ledger, losing = self._ledger, self._losing() & (self.why != "licence")
         losing[losing.copy()] = ~self._before.among("licence", ledger["licence"].filter(losing).fill_null(""))
         for number, survey in enumerate(surveys):
-            parts = ledger["part"].filter(losing & (ledger["root"].to_numpy() == number)).unique().to_pylist()
+            parts = ledger["part"].filter(losing & (self._roots == number)).unique().to_pylist()
             ledger = add_stored_checksums(ledger, number, survey, survey.unchanged.intersection(parts))
-        return set(list_content_keys(ledger, losing, losing & self._of_whole_sources()))
+        return set(list_content_keys(ledger, losing, losing & self._of_whole_sources(), self._of_whole_files()))
 
     def other_tracks(self) -> pa.Table:
         """``root`` and ``track`` of the tracks with samples that stay in closed sources."""
@@ -185,9 +204,10 @@ class Choice:
         """All rows of the sources that were named, or that lose a track."""
         return self._ledger.filter(pa.array((self.why == "source") | self._closed()))
 
-    def staying(self) -> pa.Table:
-        """The rows that stay."""
-        return self._ledger.filter(pa.array(self.why == ""))
+    def staying(self, root: int) -> pa.Table:
+        """The rows that stay in one dataset."""
+        own = self._roots == root
+        return self._ledger.filter(own).filter(self.why[own] == "")
 
     def staying_beside(self) -> pa.Table:
         """The rows of the samples that stay in sources from which a person goes."""
@@ -266,6 +286,13 @@ class Choice:
         stays = sharing(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
         return np.asarray((self.why != "") & (self.why != "licence") & ~stays, bool)
 
+    def _of_whole_files(self) -> npt.NDArray[np.bool_]:
+        """The rows of :meth:`_of_whole_sources` that stand for all of their file. A list may have only a span of it."""
+        sources, whole = qualify(self._ledger, "source_key"), self._of_whole_sources()
+        ends = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
+        is_covered = np.all([sharing(sources, whole & end) for end in ends], axis=0)
+        return np.asarray(whole & (is_covered | (self.why == "source")), bool)
+
     def _add(self, rows: npt.NDArray[np.bool_], why: str) -> None:
         self.why[rows & (self.why == "")] = why
 
@@ -279,6 +306,10 @@ class Choice:
         """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
         known = pa.concat_tables([RELATIONS.empty_table(), *relations])
         return related(self._ledger, known)[column]
+
+
+def _name_clips(rows: pa.Table) -> pa.ChunkedArray:
+    return join(pa.table({"clip": clip_of(rows), "file": rows["file_checksum"]}), "clip", "file")
 
 
 def _find_holder(path: str) -> str | None:

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.receipts import KeptOut, make_content_keys
 from faceloom.shards._format.sources import hash_sources, read_sources
-from faceloom.shards._removing.rows import equal, qualify, sharing
+from faceloom.shards._removing.rows import equal, join, qualify, sharing
 
 _Flags = npt.NDArray[np.bool_]
 
@@ -22,19 +22,22 @@ def find_same_content(ledger: pa.Table, rows: _Flags) -> _Flags:
         return np.zeros(len(rows), bool)
     found = sharing(ledger["file_checksum"], rows & counts)
     near, chosen, counts = ledger.filter(found), rows[found], counts[found]
-    files = _join(near, "dataset", "path", "file_checksum")
+    files = join(near, "dataset", "path", "file_checksum")
     whole = chosen & counts & ~sharing(files, ~chosen & counts)
     found[found.copy()] = sharing(near["file_checksum"], whole) & ~equal(near["outcome"], "failed")
     return found
 
 
-def list_content_keys(ledger: pa.Table, losing: _Flags, whole: _Flags) -> Iterator[str]:
-    """The keys of the videos with ``losing`` rows. ``whole`` are the rows of the sources of which nothing stays."""
+def list_content_keys(ledger: pa.Table, losing: _Flags, whole: _Flags, meant: _Flags) -> Iterator[str]:
+    """The keys of the videos with ``losing`` rows.
+
+    ``whole`` are the rows of the sources of which nothing stays. Of the rows that are ``meant``, all of the file is to go.
+    """
     near = sharing(ledger["file_checksum"], losing & ledger["file_checksum"].is_valid().to_numpy())
     near &= losing | ~equal(ledger["outcome"], "failed")
     rows = ledger.filter(near)
-    searched = sharing(_join(rows, "root", "file_checksum"), losing[near])
-    stays = sharing(rows["file_checksum"], ~whole[near])
+    searched = sharing(join(rows, "root", "file_checksum"), losing[near])
+    stays = sharing(rows["file_checksum"], ~whole[near]) | ~sharing(rows["file_checksum"], meant[near])
     videos = pa.table({"checksum": rows["file_checksum"], "stays": stays, "name": qualify(rows, "source_key")})
     for video in videos.filter(searched).group_by(["checksum", "stays"]).aggregate([("name", "distinct")]).to_pylist():
         yield from make_content_keys(video["checksum"], video["name_distinct"] if video["stays"] else ())
@@ -57,7 +60,3 @@ def find_aliased(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
     found = map(taken_down.is_alias, rows["file_checksum"].to_pylist(), qualify(rows, "source_key").to_pylist())
     return rows.filter(np.fromiter(found, bool, len(rows)))
-
-
-def _join(rows: pa.Table, *columns: str) -> pa.ChunkedArray:
-    return pc.binary_join_element_wise(*(rows[name].cast(pa.string()).fill_null("") for name in columns), "\0")

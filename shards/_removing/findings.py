@@ -3,7 +3,8 @@
 import hashlib
 import json
 from collections import Counter
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -76,8 +77,9 @@ class Found:
     survey: Survey | None = field(default=None, compare=False, repr=False)
     _gaps: tuple[Gap, ...] = ()
     """``unsearched``, with its sources."""
+    _keys: frozenset[str] | None = None
     _runs: tuple[str, ...] = ()
-    """As in the receipt."""
+    """These two are for its receipt."""
 
     @property
     def decisions(self) -> int:
@@ -99,6 +101,9 @@ class Found:
     def bare_lanes(self) -> list[Track]:
         """Those of the lanes that have no samples."""
         return [track_of_lane(lane) for lane in self.lanes if lane.track is None]
+
+    def _with_gaps(self, gaps: Sequence[Gap]) -> "Found":
+        return replace(self, unsearched=tuple(gap.warning for gap in gaps), _gaps=tuple(gaps))
 
     def loses(self, track: Track) -> bool:
         """Whether ``track`` is to be removed."""

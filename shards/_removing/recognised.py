@@ -68,7 +68,7 @@ def recognise(
     # Another build of the footage may know the same lanes by another id.
     asked = _sharing(people["name"], named | _among(people["track"], listed))
     theirs = asked | before.among("lane", people["name"])
-    maybe = _sharing(people["person"], asked) | before.among("doubtful", people["name"])
+    maybe = _sharing(people["person"], theirs) | before.among("doubtful", people["name"])
     others = people["may_be"].combine_chunks()
     near = _among(pc.list_flatten(others), people["person"].filter(named).unique())
     maybe[pc.list_parent_indices(others).to_numpy()[near]] = True

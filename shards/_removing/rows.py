@@ -1,6 +1,7 @@
 """The ledger as a takedown reads it, and masks of its rows."""
 
 from collections.abc import Collection
+from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
@@ -10,9 +11,11 @@ import pyarrow.compute as pc
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.ledger_reading import read_files, read_parts
 from faceloom.shards._format.nulls import null_unless, null_where
+from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sources import Moves, strip_audio
 from faceloom.shards._format.stored_checksums import read_stored_checksums
+from faceloom.shards._format.tracks import track_of
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.relations import clip_of
@@ -23,7 +26,7 @@ _COLUMNS = {
         *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
         *("may_show", "track", "revision", "file_checksum"),
     )
-}
+} | dict.fromkeys(("t0_s", "t1_s"), pa.float64())
 
 
 def read_ledger(number: int, survey: Survey) -> pa.Table:
@@ -37,7 +40,7 @@ def read_ledger(number: int, survey: Survey) -> pa.Table:
     for part in sorted(survey.committed):
         table = next(listed if part in survey.unchanged else changed)
         for name in _COLUMNS.keys() - set(table.column_names):
-            table = table.append_column(name, pa.nulls(len(table), pa.string()))
+            table = table.append_column(name, pa.nulls(len(table), _COLUMNS[name]))
         table = table.select(list(_COLUMNS)).cast(pa.schema(_COLUMNS.items()))
         tables.append(table.append_column("part", pa.array(np.full(len(table), part))))
     ledger = pa.concat_tables([pa.schema([*_COLUMNS.items(), ("part", pa.int64())]).empty_table(), *tables])
@@ -45,7 +48,15 @@ def read_ledger(number: int, survey: Survey) -> pa.Table:
     ledger = ledger.append_column("path_now", Moves(root).follow(ledger)["path"])
     ledger = ledger.append_column("replaced", [Replaced(root, survey.record.in_work(root)).among(ledger)])
     ledger = ledger.append_column("root", pa.array(np.full(len(ledger), number)))
-    return add_stored_checksums(ledger, number, survey, survey.committed - survey.unchanged)
+    return add_stored_checksums(_add_lanes(root, ledger), number, survey, survey.committed - survey.unchanged)
+
+
+def _add_lanes(root: Path, ledger: pa.Table) -> pa.Table:
+    """``ledger`` with the ``lane_name`` of each track, and its ``lane_start``: its number, and the nearest second."""
+    people = read_people(root, ["dataset", "source_key", "lane", "t0_s", "face", "track"])
+    starts = join(with_columns(people, t0_s=pc.round(people["t0_s"])), "lane", "t0_s")
+    at = pc.index_in(track_of(ledger), people["track"].combine_chunks())
+    return with_columns(ledger, lane_name=lane_names(people).take(at), lane_start=starts.take(at))
 
 
 def add_stored_checksums(ledger: pa.Table, number: int, survey: Survey, parts: Collection[int]) -> pa.Table:
@@ -77,3 +88,8 @@ def sharing(ids: pa.Array, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]
 def are_kept(rows: pa.Table) -> npt.NDArray[np.bool_]:
     """The rows with a sample."""
     return equal(rows["outcome"], "kept")
+
+
+def join(rows: pa.Table, *columns: str) -> pa.ChunkedArray:
+    """One text for the values of each row in these ``columns``."""
+    return pc.binary_join_element_wise(*(rows[name].cast(pa.string()).fill_null("") for name in columns), "\0")

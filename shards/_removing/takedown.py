@@ -8,12 +8,13 @@ out of it.
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from datetime import UTC, datetime
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from itertools import chain
 from logging import getLogger
 from pathlib import Path
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -28,9 +29,9 @@ from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.measures import catalogue_measures
-from faceloom.shards._format.people import lane_names, read_people
 from faceloom.shards._format.receipts import (
     RECEIPTS_FOLDER,
+    SPARED,
     KeptOut,
     Receipt,
     kept_out,
@@ -40,6 +41,7 @@ from faceloom.shards._format.receipts import (
 )
 from faceloom.shards._format.replacing import discard_prepared
 from faceloom.shards._format.sample_places import PLACES
+from faceloom.shards._format.storage import file_names
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards._format.worse_copies import read_copies
 from faceloom.shards._removing.analysis import ByBlock, clips_by_block, with_analysis
@@ -48,8 +50,9 @@ from faceloom.shards._removing.contents import recall_content_keys
 from faceloom.shards._removing.decisions import decisions_left
 from faceloom.shards._removing.doubts import IN_CROP, MAY_BE, doubts_in
 from faceloom.shards._removing.findings import Findings, Found, FoundSource, Request
+from faceloom.shards._removing.identity import spare_namesakes
 from faceloom.shards._removing.people_shown import tracks_in
-from faceloom.shards._removing.recognised import finds_people, recognise, rows_of
+from faceloom.shards._removing.recognised import Recognised, finds_people, recognise, rows_of
 from faceloom.shards._removing.removal import (
     remove_analysed,
     remove_clips,
@@ -57,7 +60,7 @@ from faceloom.shards._removing.removal import (
     remove_strays,
     rename_groups,
 )
-from faceloom.shards._removing.rows import are_kept, equal, qualify, read_ledger, sharing
+from faceloom.shards._removing.rows import are_kept, equal, qualify, read_ledger
 from faceloom.shards._removing.survey import Survey
 from faceloom.shards._removing.unsearched import find_gaps, find_other_names, recall_gaps
 from faceloom.shards._removing.withholding import withhold
@@ -67,6 +70,8 @@ from faceloom.shards.relations import find_relations, read_relations
 __all__ = ["Findings", "Found", "FoundSource", "Request", "find", "reserved", "take_down"]
 
 logger = getLogger("faceloom.shards.takedown")
+
+_TIME = "%Y-%m-%dT%H:%M:%SZ"
 
 
 @contextmanager
@@ -99,106 +104,105 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     records = [DatasetRecord.load(root) for root in roots]
     of_root = [read_receipts(root) for root in roots]
     receipts = list(chain(*of_root))
-    done = tuple(receipt for receipt in receipts if not request or receipt.request == request.digest)
+    # What was taken down only from a repack must not go from its original.
+    of_named = (each for root, own in zip(roots, of_root, strict=True) if root not in _derived for each in own)
+    done = tuple((each for each in receipts if each.request == request.digest) if request else of_named)
     if not request and not done:
         raise UserError(
             "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
         )
     surveys = [Survey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(number, survey) for number, survey in enumerate(surveys))
-    taken_before = KeptOut(frozenset(key for receipt in done for key in receipt.keys))
+    taken_before = _join_keys(done)
     # sources.parquet does not say why a source went, and footage may come back with another licence.
     for number, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
-        if any(each.complete is None for each in of_root[number]):
+        if root not in _derived and any(each.complete is None for each in of_root[number]):
             rest = taken_before.without(ledger.filter(pc.field("root") == number))
             taken_before = KeptOut(taken_before.keys.union(recall_content_keys(root, rest)))
     chosen = Choice(ledger, taken_before)
     finished = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
     # A user who decides on a doubtful track adds it to a request whose person may be gone by now.
     former = {name: [each for each in receipts if key_of("person", name) in each.keys] for name in request.persons}
-    before = KeptOut(frozenset(key for each in chain(done, *former.values()) for key in each.keys))
+    before = _join_keys(earlier := [*chain(done, *former.values())])
     people, known = recognise(roots, request.persons, chosen.listed_tracks(request.persons), before)
     missing = chosen.add_named(request, known | {name for name, found in former.items() if found})
-    missing += chosen.add_tracks(request.tracks)
-    for root, recognised in zip(roots, people, strict=True):
-        chosen.add_lanes(rows_of(root, recognised.theirs), recognised.going)
-    for root in roots if request.tracks else ():
-        chosen.add_tracks(find_successors(root, request.tracks, of_lane=True))
-    if request.tracks and roots[1:]:
-        chosen.add_tracks(_find_same_lanes(roots, track_of(ledger.filter(chosen.why == "track"))))
-    if request.same_person:
-        compared = [read_relations(*each) for each in zip(roots, records, strict=True) if each[0] not in _derived]
-        missing += chosen.add_people(request.same_person, compared)
+    missing += _choose_more(chosen, request, surveys, people, _derived)
     if missing and not done and (all(finished) or not len(ledger)):
-        if near := _same_file_name(ledger, request.sources):
-            raise UserError(
-                f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; did you mean "
-                + " or ".join(f"--source {shlex.quote(key)}" for key in near)
-                + "?"
-            )
-        of_tracks = "clip_id, track, " if request.tracks else ""
-        query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
-        ids = f", or faceloom people {roots[0]}" if request.persons and finds_people(records[0]) else ""
-        raise UserError(
-            f"no clip of {', '.join(map(str, roots))} has {' or '.join(missing)}; see what there is: faceloom audit sql "
-            f'{roots[0]} "{query}"{ids}'
-        )
-    chosen.add_relabelled([at for at, root in enumerate(roots) if records[at].repacked or root in _derived])
-    chosen.add_duplicates()
-    chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
-    for root in roots:
-        chosen.add_same_footage(read_copies(root))
-    chosen.add_replaced()
+        raise _explain_missing(surveys, ledger, request, missing)
     rows = ledger.append_column("why", pa.array(chosen.why.tolist(), pa.string()))
     rows = rows.filter(pa.array(chosen.why != ""))
     others, named, beside = chosen.other_tracks(), chosen.of_named_sources(), chosen.staying_beside()
-    keys = chosen.keys(request) | chosen.content_keys(surveys) | taken_before.keys
-    keys = keys.union(*(each.keys for each in people))
-    staying, with_people = chosen.staying(), bool(request.persons) and any(map(finds_people, records))
-    samples = (staying.filter(are_kept(staying)).filter(pc.field("root") == number) for number in range(len(roots)))
+    staying = [chosen.staying(number) for number in range(len(roots))]
+    samples = (rest.filter(are_kept(rest)) for rest in staying)
     is_new = any(key_of("lane", lane.name) not in before.keys for each in people for lane in each.theirs)
     doubted = withhold(
         roots, [doubts_in(*each, before) for each in zip(roots, people, samples, strict=True)], is_new=is_new
     )
-    found = []
-    for number, (root, survey) in enumerate(zip(roots, surveys, strict=True)):
-        own = pc.field("root") == number
+    keys = chosen.keys(request).union(chosen.content_keys(surveys), taken_before.keys, *(each.keys for each in people))
+    keys |= {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP}
+    of_losing_sources, found = lru_cache(2)(chosen.of_losing_sources), []
+    for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
+        own, own_before = pc.field("root") == number, kept_out(root).keys
         listed = named.filter(own)
         sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
         tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))
         analysed: ByBlock = {}
         if survey.records:
-            losing = clips_by_block(chosen.of_losing_sources(keys).filter(own))
-            if survey.uncleaned and (earlier := kept_out(root).keys - keys):
-                more = clips_by_block(chosen.of_losing_sources(keys | earlier).filter(own))
+            losing = clips_by_block(of_losing_sources(keys).filter(own))
+            if survey.uncleaned and own_before - keys:
+                more = clips_by_block(of_losing_sources(keys | own_before).filter(own))
                 losing |= {part: clips for part, clips in more.items() if part in survey.uncleaned}
             analysed = with_analysis(survey, losing)
-        shares_audio = bool(len(beside.filter(own)))
-        rest = staying.filter(own)
-        lanes, doubts = tuple(people[number].going), doubted[number]
-        keys |= {key_of("beside", each.track.name) for each in doubts if each.why == IN_CROP}
-        stay = len(others.filter(own))
-        lost, taken_down = rows.filter(own), KeptOut(keys | kept_out(root).keys)
-        drops = [each.drop for each in doubts if each.drop]
+        lost, lanes, doubts = rows.filter(own), tuple(people[number].going), doubted[number]
+        own_keys, drops = spare_namesakes(keys, rest), [each.drop for each in doubts if each.drop]
+        taken_down = KeptOut(own_keys | own_before)
         reviewed = decisions_left(root, ledger.filter(own), lost, lanes, taken_down, request.persons, drops)
-        gaps = tuple(find_gaps(root, rest, people[number].people, finished=finished[number])) if with_people else ()
-        missed = frozenset(
-            key for each in chain(done, *former.values()) if each in of_root[number] for key in each.unsearched
-        )
+        gaps = tuple(find_other_names(rest, KeptOut(keys), taken_down))
+        if (request.persons or lanes) and any(map(finds_people, records)):
+            gaps += tuple(find_gaps(root, rest, people[number].people, finished=finished[number]))
+        missed = frozenset(key for each in of_root[number] if not request or each in earlier for key in each.unsearched)
         gaps += tuple(recall_gaps(rest, KeptOut(missed.difference(*(gap.keys for gap in gaps)))))
-        gaps += tuple(find_other_names(rest, taken_down))
-        unsearched = tuple(gap.warning for gap in gaps)
-        found.append(
-            Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, unsearched, reviewed, survey, gaps)
-        )
+        stay, shares_audio = len(others.filter(own)), bool(len(beside.filter(own)))
+        made = Found(root, lost, stay, tracks, shares_audio, analysed, lanes, doubts, (), reviewed, survey)
+        found.append(replace(made, _keys=own_keys)._with_gaps(gaps))
     return Findings(request, tuple(found), keys, done)
 
 
-def _find_same_lanes(roots: Sequence[Path], tracks: pa.Array) -> list[str]:
-    """The ids that ``tracks`` have in all datasets. Another cut of the footage has the same lanes, but other samples."""
-    people = pa.concat_tables(read_people(root, ["dataset", "source_key", "t0_s", "face", "track"]) for root in roots)
-    named = np.asarray(pc.is_in(people["track"], tracks), bool)
-    return list(people["track"].filter(sharing(lane_names(people), named)).drop_null().unique().to_pylist())
+def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
+    return KeptOut(frozenset(key.removeprefix(SPARED) for receipt in receipts for key in receipt.keys))
+
+
+def _choose_more(
+    chosen: Choice, request: Request, surveys: Sequence[Survey], people: Sequence[Recognised], derived: Collection[Path]
+) -> list[str]:
+    """Choose tracks and faces, and then all that goes with the choice. Returns the ids that nothing has."""
+    roots, missing = [survey.root for survey in surveys], chosen.add_tracks(request.tracks)
+    for number, (root, recognised) in enumerate(zip(roots, people, strict=True)):
+        chosen.add_lanes(number, rows_of(root, recognised.theirs), recognised.going)
+        if request.tracks and root not in derived:
+            chosen.add_tracks(find_successors(root, request.tracks, of_lane=True), number)
+    if request.same_person:
+        compared = [read_relations(each.root, each.record) for each in surveys if each.root not in derived]
+        missing += chosen.add_people(request.same_person, compared)
+    chosen.add_relabelled([at for at, each in enumerate(surveys) if each.record.repacked or each.root in derived])
+    chosen.add_duplicates()
+    chosen.add_copies([table for root in roots if (table := find_relations(root)) is not None])
+    for number, root in enumerate(roots):
+        chosen.add_same_footage(number, read_copies(root))
+    chosen.add_replaced()
+    return missing
+
+
+def _explain_missing(
+    surveys: Sequence[Survey], ledger: pa.Table, request: Request, missing: Sequence[str]
+) -> UserError:
+    fault = f"no clip of {', '.join(str(each.root) for each in surveys)} has {' or '.join(missing)}"
+    if near := _same_file_name(ledger, request.sources):
+        return UserError(f"{fault}; did you mean {' or '.join(f'--source {shlex.quote(key)}' for key in near)}?")
+    first, of_tracks = surveys[0], "clip_id, track, " if request.tracks else ""
+    query = f"SELECT DISTINCT {of_tracks}dataset, source_key, person_id, may_show, licence FROM ledger"  # noqa: S608
+    ids = f", or faceloom people {first.root}" if request.persons and finds_people(first.record) else ""
+    return UserError(f'{fault}; see what there is: faceloom audit sql {first.root} "{query}"{ids}')
 
 
 def take_down(findings: Findings, reason: str) -> dict[Path, str]:
@@ -222,15 +226,17 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             clips=each.clips,
             samples=each.samples,
             files=(),
-            keys=tuple(sorted(findings.keys)),
+            keys=tuple(sorted(findings.keys if each._keys is None else each._keys)),
             decisions=each.decisions,
             removed_decisions=() if each.reviewed is None else each.reviewed.removed,
             complete=False,  # until what was made from the dataset has followed
             unsearched=tuple(sorted(key for gap in each._gaps for key in gap.keys)),
             runs=each._runs,
         )
+        while receipt.name in file_names(each.root / RECEIPTS_FOLDER):  # the same request, within one second
+            later = datetime.fromisoformat(receipt.when) + timedelta(seconds=1)
+            receipt = receipt.model_copy(update={"when": later.strftime(_TIME)})
         remove_strays(each.root, each.survey)
-        is_new = not findings.keys <= {key for old in read_receipts(each.root) for key in old.keys}
         if each.changes:
             doubtful = [doubt.lane for doubt in each.doubts if doubt.why == MAY_BE]
             withheld = [doubt.lane for doubt in each.doubts]
@@ -239,7 +245,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             )
         elif each.analysed or each.decisions:
             receipt = remove_analysed(each.root, each.analysed, receipt, each.reviewed, each.survey)
-        elif is_new:
+        elif kept_out(each.root).find_lacking(findings.keys):
             write_receipt(each.root, receipt)
         else:
             continue
@@ -275,7 +281,7 @@ def _update_card(root: Path) -> None:
 
 
 def _now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return datetime.now(UTC).strftime(_TIME)
 
 
 def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:

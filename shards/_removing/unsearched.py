@@ -58,20 +58,18 @@ def recall_gaps(staying: pa.Table, earlier: KeptOut) -> Iterator[Gap]:
         yield Gap(f"some footage or photos had not been read when the person was taken down; {_LOOK}", keys)
 
 
-def find_other_names(staying: pa.Table, taken_down: KeptOut) -> Iterator[Gap]:
-    """The sources whose video has lost a part in another dataset, which calls it otherwise."""
-    if taken_down.knows("partial") and len(rows := find_aliased(staying.filter(are_kept(staying)), taken_down)):
+def find_other_names(staying: pa.Table, now: KeptOut, ever: KeptOut) -> Iterator[Gap]:
+    """The sources whose video loses a part ``now`` in another dataset, and nothing ``ever`` under its name here."""
+    if now.knows("partial") and len(rows := find_aliased(find_aliased(staying.filter(are_kept(staying)), now), ever)):
         remedy = "name the person, track or source as this dataset knows it"
-        yield _describe(f"a part of {{}} was taken down under another name; {remedy}", rows, None)
+        yield _describe(f"a part of {{}} was taken down under another name; {remedy}", rows, "alias")
 
 
-def _describe(warning: str, rows: pa.Table, kind: str | None) -> Gap:
+def _describe(warning: str, rows: pa.Table, kind: str) -> Gap:
     """``warning`` has a place for the sources of ``rows``."""
     sources = rows["source_key"].unique().to_pylist()
     more = f" and {counted(len(sources) - _NAMED, 'other source')}, which --json lists" if sources[_NAMED:] else ""
-    keys = (
-        frozenset(key_of(kind, name) for name in _name_rows(rows, kind).unique().to_pylist()) if kind else frozenset()
-    )
+    keys = frozenset(key_of(kind, name) for name in _name_rows(rows, kind).unique().to_pylist())
     return Gap(warning.format(", ".join(sources[:_NAMED]) + more), keys, tuple(sources))
 
 

@@ -76,6 +76,8 @@ class Model:
     erased: set[int] = field(default_factory=set)
     barred: list[list[int]] = field(default_factory=list)
     """The takes of each file that was taken down."""
+    sides: list[set[int]] = field(default_factory=lambda: [set(), set()])
+    """The last split: for training, and held out."""
     made: list[str] = field(default_factory=list)
     """The folders with what was made from the dataset."""
 
@@ -278,6 +280,9 @@ class History(RuleBasedStateMachine):
         sides = [takes_below(each) for each in (out, out.with_name("it-held-out"))]
         assert sorted([*sides[0], *sides[1]]) == [each[0] for each in self.model.list_samples()]
         assert {take in OF_STRANGER for take in sides[0]}.isdisjoint(take in OF_STRANGER for take in sides[1])
+        if all(was & (sides[0] | sides[1]) for was in self.model.sides):
+            assert not self.model.sides[0] & sides[1]
+        self.model.sides = sides
 
     def export_elsewhere(self, _):
         self.studio.export_to(out := self.make_room())

@@ -4,12 +4,15 @@ import json
 import shutil
 import zipfile
 
+import numpy as np
 import pytest
 from PIL import Image
 
 from faceloom.curation.additions import additions
-from faceloom.curation.demo_man import man
+from faceloom.curation.demo_man import CLOSE_UP, man
+from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip, open_manifest, record_batches, write_batches
+from faceloom.evaluation._held_out.inputs import write_inputs
 from faceloom.shards._format.receipts import read_receipts, write_receipt
 from tests.histories.studio import Studio, film, takes_below
 
@@ -97,7 +100,7 @@ def test_another_dataset_loses_the_file_under_its_own_name(built, other, when):
 
 def test_a_part_of_a_file_is_not_guessed_under_another_name(studio, other):
     studio.put("a", 0, 1)
-    studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2", "a.mp4,ben,4.2,8.4")
+    studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2")
     studio.build()
     other.put("x", 0, 1)
     other.build()
@@ -106,7 +109,7 @@ def test_a_part_of_a_file_is_not_guessed_under_another_name(studio, other):
 
     assert "a part of x.mp4 was taken down under another name" in told
     assert "is incomplete" in told
-    assert (studio.stored(), other.stored()) == ({1}, {0, 1, 4, 5})
+    assert (studio.stored(), other.stored()) == (set(), {0, 1, 4, 5})
 
 
 def test_one_option_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp_path):
@@ -141,8 +144,8 @@ def test_a_named_repack_takes_its_held_out_half_along(built, tmp_path):
     assert takes_below(tmp_path / "training-held-out") == set()
 
 
-@pytest.mark.parametrize("label", ["person", "licence"])
-def test_a_repack_loses_the_clips_whose_label_was_corrected_since(studio, tmp_path, label):
+@pytest.mark.parametrize(("label", "at_once"), [("person", True), ("licence", False)])
+def test_a_repack_loses_the_clips_whose_label_was_corrected_since(studio, tmp_path, label, at_once):
     studio.put("a", 0, 1)
     studio.put("b", 2, 3)
     for name in ("wrong", "right"):
@@ -150,6 +153,8 @@ def test_a_repack_loses_the_clips_whose_label_was_corrected_since(studio, tmp_pa
         studio.build()
         studio.run("shards repack", "--out", tmp_path / name)
 
+    if not at_once:
+        take_down(studio, f"--{label}", "right")
     take_down(studio, f"--{label}", "right", "--everywhere")
 
     assert takes_below(tmp_path / "wrong") == {2, 3}
@@ -227,3 +232,94 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
     assert "broken.mp4: could not be searched when a person" in " ".join("".join(capsys.readouterr()).split())
     assert "broken.mp4 could not be searched when" in take_down(built, "--person", person)
     assert read_verdicts(built) == [(False, {"unsearched": 2})]
+
+    take_down(built, "--person", person, "--checked")
+    assert "is complete" in take_down(built, "--person", person)
+    assert read_verdicts(built) == [(True, {})]
+
+
+def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
+    (built.footage / "broken.mp4").write_bytes(film(4, 5)[:5000])
+    built.build()
+    take_down(built, "--person", person := built.trained("person")[0][2])
+
+    take_down(built, "--person", person, "--source", "broken.mp4")
+
+    assert read_verdicts(built) == [(True, {})] * 2
+
+
+@pytest.mark.parametrize("at_once", [True, False])
+def test_a_second_cut_loses_the_track_and_not_the_one_that_has_its_id(studio, tmp_path, at_once):
+    """Take 2 is too short for the first build. In the second cut, it is the clip's first track."""
+    frames, shots = man()[0][::2, *CLOSE_UP], []
+    for take, length in ((2, 45), (0, 75), (4, 110)):
+        shot = np.concatenate([frames, frames[::-1]])[:length]
+        shot[:, 36:60, :20] = 40 + 20 * take
+        shots += [shot, np.full_like(shot[:14], 128)]
+    video = encode_sample(np.concatenate(shots), 14, None, SampleVideoConfig(crf=0, preset="ultrafast"))
+    (studio.footage / "a.mp4").write_bytes(video)
+    studio.write_list("path,start,end", "a.mp4,0,10.4", "a.mp4,10.6,18")
+    studio.build()
+    again = {"out": (cut := tmp_path / "cut"), "reuse": studio.out, "frames": 33}
+    studio.build(**again)
+    track = studio.trained("track")[0][2]
+    assert (2, "plain", track) in studio.trained("track", dataset=cut / "dataset")
+
+    take_down(studio, "--track", track, *["--everywhere"] * at_once)
+    take_down(studio, "--track", track, "--everywhere")
+    studio.build(**again)
+
+    assert takes_below(cut) == {take for take, _ in studio.trained(dataset=cut / "dataset")} == {2, 4}
+
+
+def test_further_footage_of_the_person_in_a_second_cut_keeps_it_incomplete(built, tmp_path):
+    built.put("c", 4, 5)
+    built.build(out=tmp_path / "cut", reuse=built.out)
+    take_down(built, "--person", built.trained("person")[0][2])
+
+    assert "incomplete: 1 doubtful track" in take_down(built, "--everywhere")
+    assert "is incomplete" in take_down(built)
+    assert takes_below(tmp_path / "cut/export/videos") == {2, 3}
+
+
+def test_what_went_only_from_a_repack_stays_in_its_original(built, tmp_path):
+    built.run("shards repack", "--out", packed := tmp_path / "packed")
+    built.run("takedown", "--source", "b.mp4", dataset=packed)
+    take_down(built, "--source", "a.mp4")
+
+    take_down(built, "--everywhere")
+
+    assert (built.stored(), takes_below(packed)) == ({2, 3}, set())
+
+
+def test_a_damaged_repack_does_not_keep_the_footage_in_the_export(built, tmp_path):
+    built.run("shards repack", "--out", tmp_path / "packed")
+    shutil.rmtree(tmp_path / "packed/shards")
+
+    code, told = built.run("takedown", "--source", "a.mp4", "--everywhere")
+
+    assert (code, "incomplete" in told, built.stored(), read_verdicts(built)) == (2, True, {2, 3}, [(False, {})])
+
+
+def test_an_evaluation_and_a_condition_with_the_name_are_left_to_the_user(built, tmp_path):
+    person = built.trained("person")[0][2]
+    built.run("shards repack", "--out", tmp_path / "packed", "--where", f"person != '{person}'")
+    write_inputs(built.out, tmp_path / "scores", 9)
+
+    told = take_down(built, "--person", person, "--everywhere")
+
+    assert "packed: its record keeps the name" in told
+    assert "scores: an evaluation has copied" in told
+    assert read_verdicts(built) == [(False, {"derivatives": 2})]
+
+
+def test_copied_receipts_let_other_footage_and_another_licence_in(built, other):
+    take_down(built, "--source", "a.mp4")
+    take_down(built, "--licence", "unknown")
+    built.put("a", 6, 7)
+    other.write_list("path,licence", *(f"{built.footage}/{name}.mp4,bought" for name in "ab"), name="more.csv")
+    shutil.copytree(built.dataset / "takedowns", other.dataset / "takedowns")
+
+    other.build()
+
+    assert other.stored() == {2, 3, 6, 7}

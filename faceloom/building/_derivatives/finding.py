@@ -47,22 +47,29 @@ def find_made(root: Path, named: Sequence[Path] = ()) -> Iterator[Made]:
         except (UserError, OSError) as error:  # which must not keep somebody in the dataset
             yield Made(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
-        yield locate(root, entry, named if entry.dataset_id else ())
+        # A second cut with the same settings has the id of ``root``, and so of its backups.
+        yield locate(root, entry, () if entry.dataset_id in (None, DatasetRecord.load(root)._id) else named)
 
 
 def locate(root: Path, entry: Derivative, others: Sequence[Path] = ()) -> Made:
     """Look for ``entry`` in its places, and then in ``others``."""
     record, place = DatasetRecord.load(root), root / DERIVATIVES_FOLDER / entry.name
     try:
-        for place in (*entry.list_places(root), *(each for each in others if each != root)):
+        for place in (*entry.list_places(root), *others):
             with suppress(FileNotFoundError, NotADirectoryError):
                 if _is_at(place, entry, root, record):
                     is_ahead = entry.kind == "export" and bool(read_record(place)._find_stale(record))
                     return Made(root, entry, place, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
         return Made(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
-    remedy = f"name its new place, if any, and then run: faceloom verify {root} --forget {DERIVATIVES_FOLDER}"
-    return Made(root, entry, entry.list_places(root)[-1], f"it is no longer there; {remedy}", is_gone=True)
+    remedy = f"name it if it has moved; to give it up, run: faceloom verify {root} --forget {DERIVATIVES_FOLDER}"
+    return Made(
+        root,
+        entry,
+        entry.list_places(root)[-1],
+        f"it is no longer there, or on another machine; {remedy}",
+        is_gone=True,
+    )
 
 
 def find_own_export(root: Path) -> Iterator[Made]:
@@ -111,6 +118,8 @@ def forget_gone(root: Path) -> list[str]:
 def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) -> bool:
     if entry.kind == "export":
         return read_record(place)._is_of(record)
+    if entry.kind == "evaluation":
+        return bool(file_names(place))
     if entry.kind == "run":
         return find_use(place, root, record) is not None
     read_bytes(place / RECORD_NAME)  # tells a missing dataset from one that cannot be read

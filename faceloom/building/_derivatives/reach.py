@@ -33,7 +33,7 @@ class Reach:
 
     def has(self, made: Made) -> bool:
         """Whether the takedown cleans ``made``."""
-        is_searched = made.is_dataset or made.origin in self.datasets
+        is_searched = made.is_dataset or (made.origin in self.datasets and made.entry.kind != "evaluation")
         return not made.problem and is_searched and (self._everywhere or resolve(made.path) in self._places)
 
     def remember(self) -> None:

@@ -7,11 +7,12 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.derivatives import resolve
 from faceloom.shards._format.storage import files_below, read_bytes
+from faceloom.shards._reading.gaps import Gaps
 from faceloom.shards._reading.skipped import KEY
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.schema import CLIP_ID
 from faceloom.storage.location import location
 
 RUN_RECORD = "run.json"
@@ -43,10 +44,9 @@ def find_use(run: Path, root: Path, record: DatasetRecord) -> Use | None:
     return Use(frozenset.intersection(*skipped.values()), "held_out" in skipped) if skipped else None
 
 
-def list_videos(run: Path, root: Path, going: pa.Table) -> list[Path]:
-    """The validation videos of the samples that are ``going`` from the dataset ``root``, or have gone."""
-    videos = [file for file in files_below(run / "validation") if file.match("step-*/*.mp4")]
-    names = pa.array([file.stem for file in videos], pa.string())
-    stored = ClipTable(root).read(["clip_id"])["clip_id"] if videos else names
-    stay = pc.and_not(pc.is_in(names, stored), pc.is_in(names, going["clip_id"])).to_pylist()
-    return [file for file, stays in zip(videos, stay, strict=True) if not stays]
+def list_showing(folder: Path, record: DatasetRecord, going: pa.Table) -> list[Path]:
+    """The files below ``folder`` that are named after a sample that is ``going``, or that ``record`` has lost before."""
+    gone = Gaps([each.model_copy(update={"doubtful": ()}) for each in record.removals])
+    ids = set(going["clip_id"].to_pylist())
+    files = (file for file in files_below(folder) if CLIP_ID.fullmatch(file.stem))
+    return [file for file in files if file.stem in ids or gone.has(file.stem)]

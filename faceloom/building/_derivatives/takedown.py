@@ -1,42 +1,57 @@
 """A whole takedown: from the datasets, from what was made of them, and the verdict in the receipts."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
 from faceloom.building._derivatives.finding import Made
 from faceloom.building._derivatives.reach import Reach
-from faceloom.building._derivatives.runs import Use, find_use, list_videos
+from faceloom.building._derivatives.runs import Use, find_use, list_showing
 from faceloom.building._takedown import Beside
 from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.derivatives import resolve
-from faceloom.shards._format.receipts import RECEIPTS_FOLDER, Receipt, kept_out, read_receipts
+from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, read_receipts
 from faceloom.shards._format.storage import remove_files
-from faceloom.shards._removing.takedown import Request, find, take_down
+from faceloom.shards._removing.takedown import Found, Request, find, take_down
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._archives.index import remove_indexes
 
+_COPIES = "an evaluation has copied some of the samples here; delete these, their results and its page"
+_NAMES = "its record keeps the name in its --where; delete it, and make it again without that name"
+
 
 class Takedown:
-    """The plan for ``request``. Only :meth:`carry_out` writes. Everything here raises :class:`UserError`."""
+    """The plan for ``request``. Only :meth:`carry_out` writes. Everything here raises :class:`UserError`.
 
-    def __init__(self, reach: Reach, named: Sequence[Path], request: Request) -> None:
+    With ``checked``, the user has looked through all that could not be searched.
+    """
+
+    def __init__(self, reach: Reach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach, self._request = reach, request
         self.outputs = self._list_outputs()
         """What follows each dataset: the files of its build, and its other exports."""
         self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
-        self._found = {each.root: each for each in self.findings.found}
+        self._checked = {
+            each.root: {key for gap in each._gaps for key in gap.keys if checked} for each in self.findings.found
+        }
+        self._found = {each.root: self._without_checked(each) for each in self.findings.found}
+        self.findings = replace(self.findings, found=tuple(self._found.values()))
         self.runs = [made for made in reach.made if made.entry.kind == "run" and self._had_samples(made)]
         """The training runs that had any of the samples."""
         self.videos = [file for made in filter(reach.has, self.runs) for file in self._list_videos(made)]
         """Their validation videos that go."""
         reached = {resolve(made.path) for made in filter(reach.has, reach.made) if made.entry.kind == "export"}
         left = (made for made in reach.made if not reach.has(made) and resolve(made.path) not in reached)
-        self.left = list({resolve(made.path): made for made in left if self._may_hold(made)}.values())
+        left_once = {resolve(made.path): made for made in left if self._may_hold(made)}.values()
+        self.left = [
+            replace(made, problem=made.problem or _COPIES) if made.entry.kind == "evaluation" else made
+            for made in left_once
+        ]
         """The derivatives that are not reached, and may hold the footage."""
+        self.left += [replace(made, problem=_NAMES) for made in filter(reach.has, reach.made) if self._is_naming(made)]
 
     def count_left(self) -> dict[str, int]:
         """What keeps the takedown from being complete, as in the receipt."""
@@ -57,8 +72,16 @@ class Takedown:
             for outputs in self.outputs:
                 held.enter_context(outputs.reserved())
             self._reach.remember()
-            receipts = take_down(replace(self.findings, found=found), reason)
-            lines = [line for each in self.outputs for line in each.clear(changed=self._found[each.dataset].changes)]
+            try:
+                receipts = take_down(replace(self.findings, found=found), reason)
+            except UserError as error:  # one damaged dataset must not keep the footage in the exports of the others
+                if not (done := [root for root in self._found if not kept_out(root).find_lacking(self.findings.keys)]):
+                    raise
+                self._clear_outputs(done)
+                raise UserError(
+                    f"{error}\nthe takedown is incomplete: only {', '.join(map(str, done))} has its receipt"
+                ) from None
+            lines = self._clear_outputs(self._found)
         try:
             for file in self.videos:
                 remove_files([file])
@@ -76,19 +99,42 @@ class Takedown:
                 outputs.append(Beside(made.origin, export=made.path))
         return outputs
 
+    def _clear_outputs(self, roots: Collection[Path]) -> list[str]:
+        outputs = (each for each in self.outputs if each.dataset in roots)
+        return [line for each in outputs for line in each.clear(changed=self._found[each.dataset].changes)]
+
     def _settle_receipts(self) -> Iterator[tuple[Path, str]]:
         left = self.count_left()
         for root in self._found:
             for receipt in self._list_receipts(root):
-                settled = receipt.model_copy(update={"complete": not left, "left": left})
-                # Without a request, what is left may belong to any of them.
-                is_own = receipt.request == self._request.digest
-                if receipt.complete is not None and settled != receipt and (is_own or not left):
+                update: dict[str, object] = {"checked": tuple(sorted(self._checked[root].union(receipt.checked)))}
+                # What is left of a wider request may not concern this receipt.
+                if receipt.request == self._request.digest or not left:
+                    update |= {"complete": not left, "left": left}
+                if receipt.complete is not None and (settled := receipt.model_copy(update=update)) != receipt:
                     settled.write(root / RECEIPTS_FOLDER / receipt.name)
                     yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
 
     def _list_receipts(self, root: Path) -> list[Receipt]:
-        return [each for each in read_receipts(root) if not self._request or each.request == self._request.digest]
+        """The receipts that this takedown continues. Users add tracks and sources to the request for a person."""
+        request, covered = self._request, KeptOut(self.findings.keys)
+        if not request:
+            return [each for each in read_receipts(root) if not covered.find_lacking(each.keys)]
+        digests = {request.digest, (Request(persons=request.persons) or request).digest}
+        return [each for each in read_receipts(root) if each.request in digests]
+
+    def _without_checked(self, found: Found) -> Found:
+        receipts = self._list_receipts(found.root) if found._gaps else []
+        unchecked = {key for each in receipts for key in set(each.unsearched).difference(each.checked)}
+        checked = {key for each in receipts for key in each.checked} - unchecked | self._checked[found.root]
+        return found._with_gaps([gap for gap in found._gaps if not gap.keys <= checked])
+
+    def _is_naming(self, made: Made) -> bool:
+        """Whether the condition that chose the samples of ``made`` has a name of the request."""
+        where = read_record(made.path).where if made.entry.kind == "export" else None
+        if made.is_dataset:
+            where = DatasetRecord.load(made.path).config.get("repacked_from", {}).get("where")
+        return any(f"'{name}'" in (where or "") for name in self._request.persons)
 
     def _may_hold(self, made: Made) -> bool:
         found = self._found.get(made.origin)
@@ -98,6 +144,9 @@ class Takedown:
             return made in self.runs and bool(made.problem or self._list_videos(made))
         if made.problem:
             return True
+        if made.entry.kind == "evaluation":
+            record = DatasetRecord.load(made.origin)
+            return bool(list_showing(made.path, record, found.rows)) if found else not self._is_clean(made.origin)
         if made.is_dataset:
             return not self._is_clean(made.path)
         if not self._is_clean(made.origin) if found is None else found.changes:
@@ -107,11 +156,14 @@ class Takedown:
         return not is_current and record.takedowns < len(read_receipts(made.origin))
 
     def _is_clean(self, root: Path) -> bool:
-        """Whether a dataset that is not searched has had this takedown."""
+        """Whether a dataset that is not searched has had this takedown, with no question open."""
         try:
-            has_same = bool(self._request and self._list_receipts(root))
+            receipts = self._list_receipts(root)
+            if any(each.left.keys() - {"derivatives"} for each in receipts):
+                return False
+            has_same = bool(self._request) and any(each.request == self._request.digest for each in receipts)
             is_new = any(each.changes for each in self.findings.found)
-            return (has_same and not is_new) or self.findings.keys <= kept_out(root).keys
+            return (has_same and not is_new) or not kept_out(root).find_lacking(self.findings.keys)
         except UserError:
             return False
 
@@ -127,7 +179,7 @@ class Takedown:
     def _list_videos(self, run: Made) -> list[Path]:
         if run.problem or not self._find_use(run).validates:
             return []
-        return list_videos(run.path, run.origin, self._found[run.origin].rows)
+        return list_showing(run.path / "validation", DatasetRecord.load(run.origin), self._found[run.origin].rows)
 
     def _find_use(self, run: Made) -> Use:
         return (None if run.problem else find_use(run.path, run.origin, DatasetRecord.load(run.origin))) or Use()

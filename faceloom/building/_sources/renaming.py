@@ -1,6 +1,7 @@
 """Gives renamed sources the names under which a dataset knows them. Ids, decisions and receipts all depend on these."""
 
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -24,7 +25,7 @@ from faceloom.curation.manifest._stamps import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.nulls import null_unless, null_where
-from faceloom.shards._format.receipts import KeptOut, file_key
+from faceloom.shards._format.receipts import KeptOut, Receipt, file_key
 from faceloom.shards._format.sources import hash_sources, hash_texts, look_up_sorted, strip_audio
 
 _EVIDENCE = (
@@ -157,7 +158,7 @@ def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np
 
 
 def find_returned(
-    listed: pa.Table, known: list[tuple[pa.Table, pa.Table]], taken_down: KeptOut, contents: Contents
+    listed: pa.Table, known: list[tuple[pa.Table, pa.Table]], receipts: Sequence[Receipt], contents: Contents
 ) -> Flags:
     """Which new or changed files have lost clips in a takedown under another name.
 
@@ -165,6 +166,7 @@ def find_returned(
     receipts of released versions lack.
     """
     lost = known[-1][1].filter(pc.field("taken_down").is_valid())
+    taken_down = KeptOut.of(receipts)
     if not len(lost) and not taken_down:
         return np.zeros(len(listed), bool)
     checksums = strip_audio(pc.list_flatten(pc.split_pattern(lost["taken_down"], " ")))
@@ -180,11 +182,17 @@ def find_returned(
     asked = listed.filter(found := found & flags(listed["whole"]))
     same_bytes = among(_read_if_alike(asked, checksums, contents), checksums)
     same_stamp = among(asked["stamp"], lost["stamp"].filter(pc.equal(lost["taken_down"], "")))
-    same_path = np.array([bool(path) and file_key(path) in taken_down.keys for path in asked["path"].to_pylist()], bool)
+    paths = taken_down.keys if len(lost) else _list_blind_keys(receipts)
+    same_path = np.array([bool(path) and file_key(path) in paths for path in asked["path"].to_pylist()], bool)
     names = pc.binary_join_element_wise(*asked.select(NAMES).filter(same_path).columns, "/")
     same_path[same_path.copy()] = ~np.any([taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0)
     found[found.copy()] = same_bytes | (is_new[found] & (same_stamp | same_path))
     return found | aliases
+
+
+def _list_blind_keys(receipts: Sequence[Receipt]) -> frozenset[str]:
+    """The keys of the receipts that know a video only by its path. With another licence, a video may come back."""
+    return KeptOut.of(each for each in receipts if not any(map(KeptOut.of([each]).knows, ("size", "licence")))).keys
 
 
 def write_renamed(manifest: Manifest, names: pa.Table, path: Path) -> None:

@@ -36,7 +36,7 @@ from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.nulls import null_unless
-from faceloom.shards._format.receipts import KeptOut, kept_out, read_receipts
+from faceloom.shards._format.receipts import KeptOut, Receipt, read_receipts
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources, strip_audio
 from faceloom.shards._format.storage import write_table
 from faceloom.shards.dataset import DatasetRecord, _Revision
@@ -72,12 +72,12 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
 
     Writes nothing to the output. ``join`` joins a running cluster. Raises :class:`UserError`.
     """
-    dataset, contents, taken_down = request.dataset, Contents(join), kept_out(request.dataset)
+    dataset, contents, receipts = request.dataset, Contents(join), read_receipts(request.dataset)
     revisions, stored = read_revisions(dataset), read_sources(dataset)
     judged = read_judged(dataset, revisions)
     seen = stored if reused is None else _merge(stored, _list_taken_down(reused))
     known = [] if reused is None else [(read_judged(reused, read_revisions(reused)), read_sources(reused))]
-    manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], taken_down, contents)
+    manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], receipts, contents)
     was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
     counts = np.asarray(listed["row"]) < manifest.count(request.limit)
@@ -85,7 +85,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     asked = with_columns(listed, revision=numbers, stamp=null_unless(counts, listed["stamp"]))
     changed, unread = find_changed(dataset, asked, was, last, contents)
     _refuse_namesakes(request, listed["path"], pc.coalesce(last["path"], was["path"]), changed, counts)
-    barred = _find_barred(taken_down, manifest, with_columns(was, source=listed["source"]), changed)
+    barred = _find_barred(KeptOut.of(receipts), manifest, with_columns(was, source=listed["source"]), changed)
     barred |= changed & flags(last["taken_down"].is_valid())
     changed &= ~barred
     failed = []
@@ -107,8 +107,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     lines += tell(listed.filter(barred & is_judged), "the file has changed, but is not decided again after a takedown")
     lines += tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
-    if taken_down:
-        lines += _tell_unsearched(dataset, listed.filter(changed | (flags(was["failed"]) & bool(failed))))
+    lines += _tell_unsearched(receipts, listed.filter(changed | (flags(was["failed"]) & bool(failed))))
     for theirs, _ in known:
         omitted = ~among(theirs["source"], listed["source"].filter(~is_missing)) & ~among(
             theirs["source"], judged["source"]
@@ -146,14 +145,14 @@ def _with_forgotten(request: Request, judged: pa.Table) -> pa.Table:
 
 
 def _rename(
-    path: Path, known: list[tuple[pa.Table, pa.Table]], taken_down: KeptOut, contents: Contents
+    path: Path, known: list[tuple[pa.Table, pa.Table]], receipts: list[Receipt], contents: Contents
 ) -> tuple[Manifest, pa.Table, list[str]]:
     """Rewrite the manifest, if need be. ``known`` has what each dataset has judged and seen; the last one decides."""
     manifest = open_manifest(path)
     given = listed = list_sources(manifest)
     for judged, seen in known:
         listed = recognise(listed, judged, seen, contents)
-    returned = find_returned(listed, known, taken_down, contents)
+    returned = find_returned(listed, known, receipts, contents)
     lines = [*tell(given.filter(returned), "left out, because clips of this file were taken down under another name")]
     if returned.all():
         raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
@@ -241,8 +240,8 @@ def _note_unread_photos(request: Request, seen: pa.Table) -> pa.Table:
     return _merge(pa.Table.from_pylist([{"source": 0, "size": photos, "unread_photos": footage}], SCHEMA), seen)
 
 
-def _tell_unsearched(dataset: Path, again: pa.Table) -> Iterator[str]:
-    unsearched = KeptOut(frozenset(key for receipt in read_receipts(dataset) for key in receipt.unsearched))
+def _tell_unsearched(receipts: list[Receipt], again: pa.Table) -> Iterator[str]:
+    unsearched = KeptOut(frozenset(key for receipt in receipts for key in receipt.unsearched))
     names = pc.binary_join_element_wise(*again.select(NAMES).columns, "/")
     what = "could not be searched when a person was taken down; look for them with `faceloom people`"
     return tell(again.filter(unsearched.among("source", names)), what)
