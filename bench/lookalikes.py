@@ -17,6 +17,7 @@ chosen on half 0 of Labeled Faces in the Wild.
 
 --trial: made-up embeddings, with two good lanes in two sources for each person. People are normally distributed, and scaled
 so that a given share of the pairs of strangers' lanes is within the limit. The typical half is that nearer to the mean.
+A person's two lanes are about 0.3 apart. Grouping and draw are those of a build and a repack, without their files.
 """
 
 import argparse
@@ -41,7 +42,7 @@ from faceloom.weights.models import file_sha256
 _LIMIT = LIMITS["dlib"]
 _MODES = {"not strict": False, "strict": True}
 _TONES = {"darkest tenth": (0, 0.1), "next four tenths": (0.1, 0.5), "lighter half": (0.5, 1)}
-_FALSE_MATCHES = 1.4e-6, 9e-6
+_FALSE_MATCHES = 4e-6, 25e-6
 _OWN_DISTANCE, _HELD_OUT = 0.3, 0.02
 
 

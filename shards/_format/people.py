@@ -41,7 +41,7 @@ SCHEMA = pa.schema(
 )
 """``clip_id`` is that of the manifest's clip or piece. ``lane``, the times and ``face`` are as in the ledger's stretches.
 ``track`` is null without samples. ``person_name`` is a reviewer's name, or else a ``person_id`` of the user's list after
-its dataset: ``set/anna``. A lane is ``sure`` if it is well within the limit of its person, and near nobody else. ``may_be``
+its dataset: ``set/anna``. A lane is ``sure`` if it is well within the limit of its person, and clearly no other. ``may_be``
 has the other people whom it may show. The samples of a lane that is not ``chosen`` reach no export and no training run."""
 COLUMNS = ("person", "person_name")
 """Those that join the ledger."""
