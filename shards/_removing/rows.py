@@ -24,7 +24,7 @@ _COLUMNS = {
     name: pa.string()
     for name in (
         *("clip_id", "of_clip", "dataset", "source_key", "path", "duplicate_of", "person_id", "licence", "outcome"),
-        *("may_show", "track", "revision", "file_checksum"),
+        *("may_show", "track", "revision", "file_checksum", "rule"),
     )
 } | dict.fromkeys(("t0_s", "t1_s"), pa.float64())
 

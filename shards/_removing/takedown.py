@@ -230,7 +230,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             decisions=each.decisions,
             removed_decisions=() if each.reviewed is None else each.reviewed.removed,
             complete=False,  # until what was made from the dataset has followed
-            unsearched=tuple(sorted(key for gap in each._gaps for key in gap.keys)),
+            unsearched=tuple(sorted({key for gap in each._gaps for key in gap.keys})),
             runs=each._runs,
         )
         while receipt.name in file_names(each.root / RECEIPTS_FOLDER):  # the same request, within one second

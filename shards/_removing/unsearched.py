@@ -10,12 +10,15 @@ import pyarrow.compute as pc
 from faceloom.host._plural import counted
 from faceloom.shards._format.receipts import KeptOut, key_of
 from faceloom.shards._format.sources import read_sources
-from faceloom.shards._format.tracks import track_of
+from faceloom.shards._format.tracks import TAKEN_DOWN, track_of
 from faceloom.shards._removing.contents import find_aliased
 from faceloom.shards._removing.rows import are_kept, equal, qualify
+from faceloom.shards.relations import clip_of
 
 _NAMED = 10
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
+_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN)
+"""If a clip with one of these rules has no lane, there is nobody to find in it."""
 _LOOK = "look for them with `faceloom people`"
 
 
@@ -44,6 +47,13 @@ def find_gaps(root: Path, staying: pa.Table, people: pa.Table, *, finished: bool
     if len(failed := staying.filter(equal(staying["outcome"], "failed") & ~staying["replaced"].to_numpy())):
         remedy = "fix that and build with --retry-failed first, or add --source NAME"
         yield _describe(f"the person was not searched for in the failed clips of {{}}; {remedy}", failed, "source")
+    rejected = staying.filter(equal(staying["outcome"], "rejected") & ~staying["replaced"].to_numpy())
+    is_seen = pc.or_(
+        pc.is_in(clip_of(rejected), people["clip_id"]), pc.is_in(rejected["rule"], pa.array(_WITHOUT_FACES))
+    )
+    if len(unseen := rejected.filter(~is_seen.to_numpy() | equal(rejected["rule"], "damaged"))):
+        warning = "the person was not searched for in clips of {} that were rejected before any face was compared"
+        yield _describe(warning, unseen, "source")
     for row in read_sources(root).filter(pc.field("unread_photos").is_valid()).to_pylist():
         photos = f"{counted(row['size'], 'photo')} in {row['unread_photos']}"
         yield Gap(f"the person was not searched for in {photos}; build with --stills N first", frozenset([_PHOTOS]))

@@ -239,11 +239,14 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
 
 
 def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
-    (built.footage / "broken.mp4").write_bytes(film(4, 5)[:5000])
+    (built.footage / "short.mp4").write_bytes(
+        encode_sample(man()[0][:14, *CLOSE_UP].copy(), 14, None, SampleVideoConfig())
+    )
     built.build()
-    take_down(built, "--person", person := built.trained("person")[0][2])
+    told = take_down(built, "--person", person := built.trained("person")[0][2])
+    assert "clips of short.mp4 that were rejected before any face was compared" in told
 
-    take_down(built, "--person", person, "--source", "broken.mp4")
+    take_down(built, "--person", person, "--source", "short.mp4")
 
     assert read_verdicts(built) == [(True, {})] * 2
 

@@ -145,8 +145,8 @@ class Takedown:
         if made.problem:
             return True
         if made.entry.kind == "evaluation":
-            record = DatasetRecord.load(made.origin)
-            return bool(list_showing(made.path, record, found.rows)) if found else not self._is_clean(made.origin)
+            base = DatasetRecord.load(made.origin)
+            return bool(list_showing(made.path, base, found.rows)) if found else not self._is_clean(made.origin)
         if made.is_dataset:
             return not self._is_clean(made.path)
         if not self._is_clean(made.origin) if found is None else found.changes:
