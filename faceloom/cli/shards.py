@@ -152,7 +152,8 @@ def shards_repack(
             min=0,
             max=0.5,
             help="Write about this share of the samples to NEW-held-out instead, so that the two share no person and no "
-            "copy. If the dataset does not know its people, run `faceloom copies` first.",
+            "copy. With the same share and --shuffle, people keep their side. "
+            "If the dataset does not know its people, run `faceloom copies` first.",
         ),
     ] = None,
     max_per_person: MaxPerPerson = None,

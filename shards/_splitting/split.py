@@ -72,7 +72,7 @@ def split_people(root: Path, record: DatasetRecord, rows: pa.Table, out: Path, s
     if not (sizes[side == HELD].any() and sizes[side == TRAINING].any()):
         side, notes = draw_sides(sizes, ties.doubts, order, share), [_REDRAWN]
     elif both := np.count_nonzero(was_held & was_trained):
-        people = counted(both, "person was", "people were", grouped=True)
+        people = counted(int(both), "person was", "people were", grouped=True)
         notes = [f"note: {people} on both sides of the earlier split, and will no longer be held out"]
     stored = list_sides(name, keys.filter(used := side[group] != NEITHER), side[group[used]] == HELD)
     return Split(side[ties.group], int(np.count_nonzero(side == HELD)), (*notes, *_tell_of_doubts(ties, side)), stored)
@@ -94,8 +94,8 @@ def _find_groups(root: Path, record: DatasetRecord, rows: pa.Table) -> Ties:
 
 def _tell_of_doubts(ties: Ties, side: Ints) -> Iterator[str]:
     if lost := np.count_nonzero(side[ties.group] == NEITHER):
-        people = counted(np.count_nonzero(side == NEITHER), "person", "people", grouped=True)
-        yield f"left out of both: {counted(lost, 'sample', grouped=True)} of {people} who may be somebody held out"
+        people = counted(int(np.count_nonzero(side == NEITHER)), "person", "people", grouped=True)
+        yield f"left out of both: {counted(int(lost), 'sample', grouped=True)} of {people} who may be somebody held out"
     if across := np.count_nonzero((np.sort(side[ties.doubts]) == (TRAINING, HELD)).all(axis=1)):
-        pairs = counted(across, "pair of people who may be one is", "pairs of people who may be one are")
+        pairs = counted(int(across), "pair of people who may be one is", "pairs of people who may be one are")
         yield f"note: {pairs} split, or nothing would be left for training; compare them with `faceloom review`"

@@ -16,7 +16,7 @@ from faceloom.building._update import update_export
 from faceloom.curation._stills.checks import Checker
 from faceloom.curation._stills.frames import FrameFinder
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.shards._format.decisions import Decision, append_decisions
+from faceloom.shards._format.decisions import IN_DOUBT, Decision, append_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import anchors, place_of
 from faceloom.shards._format.stills import judge_stills, place_of_still, read_stills, write_stills
@@ -105,7 +105,8 @@ def test_photos_come_first_and_the_number_stays_until_another_is_given(out, buil
         return {path: path.stat().st_mtime_ns for path in (*out.glob("*/stills*"), *out.glob("export/images/*"))}
 
     before = written()
-    assert "stills: 2 photos and 1 video frame of 2 people; 1 person has fewer than 2" in (told := build())
+    # Her face in the photo of both is an unsure match, and so a third person.
+    assert "stills: 2 photos and 1 video frame of 2 people; 2 people have fewer than 2" in (told := build())
     assert "1 photo rejected" in told
     assert "zxq goes to 2 different people" in told
     assert written() == before
@@ -188,6 +189,14 @@ def test_stills_are_cut_exported_and_taken_down_on_s3(out, build, run, s3, tmp_p
     assert (holders(left, shows_her), [*prompts(left)]) == (set(), [other["still_id"]])
 
 
+def test_the_stills_of_a_doubtful_track_leave_the_export_with_a_takedown(out, run):
+    photo, other, frame = (still_of(out, name) for name in ("her.jpg", "astronaut.png", ".mp4"))
+    (lane,) = (row for row in read_people(out / "dataset").to_pylist() if row["lane_id"] == frame["lane_id"])
+    append_decisions(out / "dataset", [Decision(action="drop", of="shot", rule=IN_DOUBT, places=[place_of(lane)])])
+    done(run("takedown", out, "--person", other["person"]))
+    assert prompts(out).keys() == {photo["still_id"]}
+
+
 def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monkeypatch):
     photo, other, frame = (still_of(out, name) for name in ("her.jpg", "astronaut.png", ".mp4"))
     (out / f"export/images/{frame['still_id']}.txt").write_text("by her hand")
@@ -208,7 +217,7 @@ def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monk
     with monkeypatch.context() as patch:
         patch.setattr("faceloom.shards._removing.takedown.remove_stray_stills", lambda _: sys.exit(1))
         assert run("takedown", out, "--person", photo["person"])[0]
-    assert "3 stills removed" in done(run("takedown", out, "--person", photo["person"]))
+    assert "4 stills removed" in done(run("takedown", out, "--person", photo["person"]))
     for _ in range(2):
         assert holders(out, shows_her) == traces(out, [*hers, "her.jpg", "at home", "by her hand"]) == set()
         assert prompts(out) == {other["still_id"]: "zxq, in orbit", "1" * 16: "mine"}
