@@ -45,7 +45,7 @@ class Split:
         """Let the dataset ``root`` remember the sides. Returns a note if it cannot."""
         try:
             add_sides(root, self.rows, "shards repack")
-        except (UserError, OSError):
+        except (UserError, OSError, NotImplementedError, ValueError):  # the last two from storages that only read
             return (f"note: cannot store the sides in {root}; to keep them, put the next split beside this one",)
         return ()
 

@@ -7,6 +7,7 @@ import pytest
 from faceloom.shards._format.people import read_people
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.repack import repack
+from faceloom.storage.location import location
 from tests.shards.casts import Role, cast, scene
 from tests.shards.test_takedown import take
 
@@ -80,3 +81,12 @@ def test_a_dataset_that_cannot_be_written_is_split_all_the_same(tmp_path, monkey
 
     monkeypatch.setattr("faceloom.shards._format.sides.write_table", refuse)
     assert "put the next split beside this one" in split(make(tmp_path / "set", *strangers(4)), tmp_path / "out")[2]
+
+
+def test_sides_are_stored_and_found_in_a_bucket(tmp_path, s3):
+    root = location(s3.put_folder(make(tmp_path / "set", *strangers(4)), "sides/set"))
+    first = repack(root, root.with_name("first"), 9, hold_out_people=0.25)
+    (root / "sides.parquet").unlink()
+    gone = read_people(root.with_name("first"))["person"][0]
+    second = repack(root, root.with_name("second"), 9, where=f"person != '{gone}'", hold_out_people=0.25)
+    assert read_people(first.held_out.path)["person"] == read_people(second.held_out.path)["person"]
