@@ -314,7 +314,7 @@ class History(RuleBasedStateMachine):
         names = "|".join(name for each in videos for name in each.names)
         for folder, takes in before.items():
             assert takes <= takes_below(folder) <= {*TAKES} - self.model.erased
-            assert not re.search(rf"\b({names})\.mp4", read_texts(folder)), folder
+            assert not re.search(rf"(?<![\w~])({names})\.mp4", read_texts(folder)), folder
 
     def bring_back(self, takes):
         self.studio.put(f"back{len(self.told)}", *takes)
