@@ -113,7 +113,10 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
         )
     surveys = [Survey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(number, survey) for number, survey in enumerate(surveys))
-    taken_before = _join_keys(done)
+    # A repack may have had only one person of a source, and then its receipt bars all of that source.
+    originals = [at for at, root in enumerate(roots) if root not in _derived and not records[at].repacked]
+    of_originals = [each for at in originals for each in of_root[at] if each in done]
+    taken_before = _join_keys(of_originals if request and originals else done)
     # sources.parquet does not say why a source went, and footage may come back with another licence.
     for number, root in enumerate(roots) if not request and not taken_before.knows("licence") else ():
         if root not in _derived and any(each.complete is None for each in of_root[number]):

@@ -295,6 +295,18 @@ def test_what_went_only_from_a_repack_stays_in_its_original(built, tmp_path):
     assert (built.stored(), takes_below(packed)) == ({2, 3}, set())
 
 
+def test_a_repack_of_one_person_does_not_take_the_others_of_their_video_along(studio, tmp_path):
+    studio.put("a", 0, 1)
+    studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2", "a.mp4,ben,4.2,8.4")
+    studio.build()
+    studio.run("shards repack", "--out", packed := tmp_path / "packed", "--where", "t0_s = 0")
+    assert studio.run("takedown", "--person", "anna", dataset=packed)[0] == 0
+
+    take_down(studio, "--person", "anna", "--everywhere")
+
+    assert (studio.stored(), takes_below(packed)) == ({1}, set())
+
+
 def test_a_damaged_repack_does_not_keep_the_footage_in_the_export(built, tmp_path):
     built.run("shards repack", "--out", tmp_path / "packed")
     shutil.rmtree(tmp_path / "packed/shards")
@@ -314,6 +326,7 @@ def test_an_evaluation_and_a_condition_with_the_name_are_left_to_the_user(built,
     assert "packed: its record keeps the name" in told
     assert "scores: an evaluation has copied" in told
     assert read_verdicts(built) == [(False, {"derivatives": 2})]
+    assert "2 unreached folders" in take_down(built, "--everywhere")
 
 
 def test_copied_receipts_let_other_footage_and_another_licence_in(built, other):

@@ -13,7 +13,7 @@ from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.derivatives import resolve
-from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, read_receipts
+from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards._format.storage import remove_files
 from faceloom.shards._removing.takedown import Found, Request, find, take_down
 from faceloom.shards.dataset import DatasetRecord
@@ -130,11 +130,11 @@ class Takedown:
         return found._with_gaps([gap for gap in found._gaps if not gap.keys <= checked])
 
     def _is_naming(self, made: Made) -> bool:
-        """Whether the condition that chose the samples of ``made`` has a name of the request."""
+        """Whether the condition that chose the samples of ``made`` names a person who is taken down."""
         where = read_record(made.path).where if made.entry.kind == "export" else None
         if made.is_dataset:
             where = DatasetRecord.load(made.path).config.get("repacked_from", {}).get("where")
-        return any(f"'{name}'" in (where or "") for name in self._request.persons)
+        return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
     def _may_hold(self, made: Made) -> bool:
         found = self._found.get(made.origin)
