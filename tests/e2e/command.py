@@ -213,11 +213,11 @@ def _commits_more(ledger: str, than: int) -> Moment:
 
 
 def tree(dataset: Path) -> dict[str, str]:
-    """sha256 of every file of a dataset by its path, but for what runs may differ in: what they cost."""
+    """sha256 of every file of a dataset by its path, but for what runs may differ in: their cost and derivatives."""
     return {
         path.relative_to(dataset).as_posix(): sha256(path.read_bytes()).hexdigest()
         for path in sorted(dataset.rglob("*"))
-        if path.is_file() and path.relative_to(dataset).parts[0] != "telemetry"
+        if path.is_file() and path.relative_to(dataset).parts[0] != "telemetry" and path.parent.name != "derivatives"
     }
 
 

@@ -1,6 +1,7 @@
 """A dataset of a true run, asked what other thresholds would have kept, and made into what they keep."""
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,8 @@ def test_a_threshold_between_two_clips_keeps_one_of_them(undisturbed: Path, tmp_
     calm, turning = asked("audit", "sql", undisturbed, query)
     limit = (calm["yaw_p95_deg"] + turning["yaw_p95_deg"]) / 2
     new = tmp_path / "new"
-    faceloom("audit", "apply", undisturbed, "--set", f"motion.max_yaw_deg={limit}", "--out", new)
+    dataset = shutil.copytree(undisturbed, tmp_path / "dataset")
+    faceloom("audit", "apply", dataset, "--set", f"motion.max_yaw_deg={limit}", "--out", new)
     assert "is intact" in faceloom("verify", new).stdout
     assert [row["source_key"] for row in asked("audit", "sql", new, query)] == [calm["source_key"]]
     story = asked("explain", new, turning["source_key"])

@@ -1,6 +1,7 @@
 """``faceloom export-clips`` on a dataset that was curated from real footage."""
 
 import json
+import shutil
 from pathlib import Path
 
 from tests.e2e.command import faceloom, started, tree, wait_until
@@ -8,7 +9,8 @@ from tests.e2e.command import faceloom, started, tree, wait_until
 
 def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_path: Path) -> None:
     out = tmp_path / "export"
-    command = ("shards", "export", undisturbed, "--for", "diffsynth", "--frames", "33", "--out", out)
+    dataset = shutil.copytree(undisturbed, tmp_path / "dataset")
+    command = ("shards", "export", dataset, "--for", "diffsynth", "--frames", "33", "--out", out)
     told = faceloom(*command).stdout
     assert "2 clips of 33 frames at 16 per second, 0 left out, 0 failed" in told
     assert f"--dataset_metadata_path {out}/metadata.json" in told
@@ -26,7 +28,7 @@ def test_an_export_with_new_crops_and_skeletons_that_is_killed_ends_with_the_sam
     command = (
         "shards",
         "export",
-        undisturbed,
+        shutil.copytree(undisturbed, tmp_path / "dataset"),
         "--for",
         "folder",
         "--size",

@@ -10,8 +10,10 @@ import ray
 
 from faceloom.curation.audit.sql import ask
 from faceloom.runtime.cluster import connect
+from faceloom.shards._format.decisions import read_decisions
 from tests.curation.exports.test_drivers import ledger
 from tests.e2e.command import shared_cluster
+from tests.shards.decided import undo
 
 pytestmark = pytest.mark.e2e
 
@@ -119,6 +121,8 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
     assert [traces(folder, hers) for folder in (built, *datasets[1:])] == [set()] * 3
     for root in datasets:
         command("verify", root)
+    assert not his_video.exists()  # he has her face, so he waits for a reviewer
+    undo(dataset, *read_decisions(dataset))
     shutil.rmtree(made)
     film(f"{HER}_again", HER)
     film("carl", "carl")

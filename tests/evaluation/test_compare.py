@@ -20,7 +20,8 @@ def values(compared: Compared) -> dict[str, float | None]:
 def test_a_video_is_the_ideal_of_itself_by_every_metric(driver: Footage, seen: FaceTrack):
     found = against_driver(seen, seen, 2).measures | steadiness(driver, seen, driver, seen).measures
     found |= against_truth(driver, seen, driver, seen).measures
-    assert set(found) == {metric.name for metric in METRICS.values() if metric.mode != "legacy" and not metric.needs}
+    plain = {metric.name for metric in METRICS.values() if metric.mode != "legacy" and not metric.needs}
+    assert set(found) == plain - {"identity_distance"}  # which takes a network and a reference
     for name, measure in found.items():
         if (ideal := METRICS[name].ideal) is not None:
             assert measure.value == pytest.approx(ideal, abs=1e-6), name

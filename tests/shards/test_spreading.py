@@ -29,8 +29,10 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
     monkeypatch.setattr(takedown, "_now", lambda: "2026-01-02T03:04:05Z")
     monkeypatch.setattr(spreading, "map_tasks", tasks := Mock(wraps=spreading.map_tasks))
 
-    def work(name):
-        monkeypatch.chdir(shutil.copytree(source, tmp_path / name / "set").parent)
+    def work():
+        monkeypatch.chdir(tmp_path)
+        shutil.rmtree(tmp_path / "work", ignore_errors=True)  # a dataset records where its repacks are
+        monkeypatch.chdir(shutil.copytree(source, tmp_path / "work/set").parent)
         told = [run("shards", "repack", "set", "--out", "new", "--samples-per-shard", 1, "--shuffle", 1)]
         told.append(run("takedown", "set", "--person", "anna"))
         flip(Path("new/shards/part-00001.base.tar"))
@@ -39,11 +41,11 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
         assert [code for code, _, _ in told] == [0, 0, 0, 1, 2], told
         return [out for _, out, _ in told], told[-1][2].splitlines()[-1], files(Path.cwd())
 
-    small, was_connected = work("small"), ray.is_initialized()
+    small, was_connected = work(), ray.is_initialized()
     assert not tasks.called
     monkeypatch.setattr(spreading, "_LARGE_BYTES", 1)
     try:
-        assert work("large") == small
+        assert work() == small
         assert tasks.call_count >= 8
         with spreading.allowing_cluster(None), pytest.raises(UserError, match="a node of the cluster does not have"):
             list(spreading.map_large([tmp_path / "unshared"], abs, [1, 2], 2, 1))

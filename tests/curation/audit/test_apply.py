@@ -31,7 +31,7 @@ def rows_of(root: Path) -> dict[str, dict[str, object]]:
 
 
 def bytes_of(root: Path) -> dict[str, str]:
-    files = [path for path in sorted(root.rglob("*")) if path.is_file()]
+    files = [path for path in sorted(root.rglob("*")) if path.is_file() and path.parent.name != "derivatives"]
     return {str(path.relative_to(root)): hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
 
 
