@@ -327,7 +327,8 @@ class History(RuleBasedStateMachine):
         part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
         held = self.studio.takes(part)
         lacking = [each for each in self.model.videos if newest[each.takes[0]] in held and not each.exists]
-        key = lacking and self.find_key(lacking[0])
+        # A missing file is named at once, and other footage under its name only after the work.
+        keys = "|".join(re.escape(self.find_key(each)) for each in lacking)
         file = self.random.choice(["shards/{}.base.tar", "ledger/{}.parquet", "shards/{}.base.parquet"]).format(part)
         data = bytearray((path := self.studio.dataset / file).read_bytes())
         data[len(data) // 2] ^= 1
@@ -335,7 +336,7 @@ class History(RuleBasedStateMachine):
         self.told.append(file)
         assert "--repair" in self.studio.run("verify")[1]
         if lacking:
-            with pytest.raises(UserError, match=rf"lacks .*{re.escape(key)}.*--forget shards"):
+            with pytest.raises(UserError, match=rf"lacks .*({keys}).*--forget shards"):
                 self.studio.build(repair=True)
             self.succeed("verify", "--forget", "shards")
             self.model.videos = [each for each in self.model.videos if each not in lacking]
