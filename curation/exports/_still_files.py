@@ -68,7 +68,8 @@ def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[
     staying, listed = set(read_stills(dataset)["still_id"].to_pylist()), list_stills(out)
     aside = (path for path in find_files(out / ASIDE / IMAGES, "*.txt") if STILL_FILE.fullmatch(path.name))
     storage.remove_files([path for path in aside if path.stem not in staying])
-    staying -= {row["still_id"] for row in judge_stills(dataset) if tell_doubt(row["drops"])}
+    if listed:
+        staying -= {row["still_id"] for row in judge_stills(dataset) if tell_doubt(row["drops"])}
     if gone := [each for each in listed if each.still_id not in staying]:
         begin()
         _delete(out, target, gone)

@@ -48,13 +48,13 @@ from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.derivatives import Derivative, register, resolve
+from faceloom.shards._format.derivatives import Derivative, register
 from faceloom.shards._format.finding import DATASET_FOLDER, find_dataset
 from faceloom.shards._format.ledger_columns import CUT
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.receipts import COLUMNS, kept_out, read_receipts, told_of
 from faceloom.shards._format.sample_captions import SampleCaptions
-from faceloom.shards._format.storage import file_names, make_folder
+from faceloom.shards._format.storage import file_names, make_folder, resolve
 from faceloom.shards._selecting.selection import Selection
 from faceloom.shards.dataset import DatasetRecord, index_path
 from faceloom.shards.index import DamageError, read_index

@@ -17,13 +17,13 @@ from faceloom.shards._contents.kinds import KINDS
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import read_decisions
-from faceloom.shards._format.derivatives import Derivative, register, resolve
+from faceloom.shards._format.derivatives import Derivative, register
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.people import has_choice, read_people
 from faceloom.shards._format.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
 from faceloom.shards._format.relations import RELATIONS_NAME
-from faceloom.shards._format.storage import file_names, make_folder, read_bytes
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes, resolve
 from faceloom.shards._format.worse_copies import COPIES_NAME
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.layers import LAYERS_FOLDER

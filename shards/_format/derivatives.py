@@ -13,7 +13,7 @@ from typing import Literal
 
 from faceloom.errors import UserError
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import file_names, make_folder, read_bytes, write_atomic
+from faceloom.shards._format.storage import file_names, make_folder, read_bytes, resolve, write_atomic
 from faceloom.storage.location import is_remote, location
 
 logger = getLogger(__name__)
@@ -54,11 +54,6 @@ class Derivative(SealedRecord):
         """Where it may be today, the likeliest place first."""
         near = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
         return [*dict.fromkeys([*near, location(self.path)])]
-
-
-def resolve(path: Path) -> Path:
-    """The one name of a folder or URL."""
-    return path if is_remote(path) else Path(os.path.realpath(path))
 
 
 def register(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:

@@ -174,6 +174,11 @@ def change_times(folder: Path) -> dict[str, float]:
     return times
 
 
+def resolve(path: Path) -> Path:
+    """The one name of a folder or URL."""
+    return path if is_remote(path) else Path(os.path.realpath(path))
+
+
 def make_folder(folder: Path) -> None:
     """Create ``folder`` and its parents durably. An existing folder is left as it is. Remote folders need not be created."""
     if is_remote(folder) or folder.is_dir():

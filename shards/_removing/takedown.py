@@ -145,7 +145,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     keys |= {key_of("beside", each.track.name) for each in chain(*doubted) if each.why == IN_CROP}
     of_losing_sources, found = lru_cache(2)(chosen.of_losing_sources), []
     for number, (root, survey, rest) in enumerate(zip(roots, surveys, staying, strict=True)):
-        own, own_before = pc.field("root") == number, kept_out(root).keys
+        own, own_before = pc.field("root") == number, KeptOut.of(of_root[number]).keys
         listed = named.filter(own)
         sources = set(zip(listed["dataset"].to_pylist(), listed["source_key"].to_pylist(), strict=True))
         tracks = tuple(tracks_in(root, listed["part"].unique().to_pylist(), sources))

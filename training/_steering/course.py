@@ -8,10 +8,10 @@ from typing import Any
 
 from faceloom.config import leaves
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import file_names
+from faceloom.shards._format.storage import file_names, resolve
 from faceloom.shards.loader import resume
 from faceloom.shards.plan import Plan
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 from faceloom.training._steering.changes import Tree, find_conflicts, list_stage_changes
 from faceloom.training.checkpoint import Checkpoint, _steps, _whole, read_checkpoint
 from faceloom.training.job import Job
@@ -60,7 +60,7 @@ def set_course(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
 
 def _find_origin(job: Job, before: Tree) -> str | None:
     """The checkpoint that the run starts or once started from. A run that has begun needs no ``--from``."""
-    given = None if job.start is None else str(job.start if is_remote(job.start) else job.start.resolve())
+    given = None if job.start is None else str(resolve(job.start))
     if not before:
         return given
     if given not in (None, before.get(STARTED_FROM)):

@@ -15,9 +15,9 @@ from faceloom.shards._format.derivatives import (
     Kind,
     list_derivative_files,
     read_derivative,
-    resolve,
 )
-from faceloom.shards._format.storage import file_names, read_bytes, remove_files
+from faceloom.shards._format.storage import file_names, read_bytes, remove_files, resolve
+from faceloom.shards._splitting.earlier import HELD_OUT
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 
 
@@ -39,7 +39,7 @@ class Made:
         return self.entry.kind in ("repack", "second cut")
 
 
-def find_made(root: Path, named: Sequence[Path] = ()) -> Iterator[Made]:
+def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[Made]:
     """What the dataset ``root`` has recorded. A repack or second cut that has moved may be one of the ``named`` datasets."""
     for file in list_derivative_files(root):
         try:
@@ -48,12 +48,12 @@ def find_made(root: Path, named: Sequence[Path] = ()) -> Iterator[Made]:
             yield Made(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
         # A second cut with the same settings has the id of ``root``, and so of its backups.
-        yield locate(root, entry, () if entry.dataset_id in (None, DatasetRecord.load(root)._id) else named)
+        yield locate(root, record, entry, () if entry.dataset_id in (None, record._id) else named)
 
 
-def locate(root: Path, entry: Derivative, others: Sequence[Path] = ()) -> Made:
+def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequence[Path] = ()) -> Made:
     """Look for ``entry`` in its places, and then in ``others``."""
-    record, place = DatasetRecord.load(root), root / DERIVATIVES_FOLDER / entry.name
+    place = root / DERIVATIVES_FOLDER / entry.name
     try:
         for place in (*entry.list_places(root), *others):
             with suppress(FileNotFoundError, NotADirectoryError):
@@ -72,22 +72,22 @@ def locate(root: Path, entry: Derivative, others: Sequence[Path] = ()) -> Made:
     )
 
 
-def find_own_export(root: Path) -> Iterator[Made]:
+def find_own_export(root: Path, record: DatasetRecord) -> Iterator[Made]:
     """The export beside the dataset of a build, which needs no entry."""
     built = Request(root, root.parent)
     if root.name == built.dataset.name and find_kind(built.export) == "export":
-        made = locate(root, Derivative.at(root, "export", built.export))
+        made = locate(root, record, Derivative.at(root, "export", built.export))
         problem = (
             "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
         )
         yield Made(root, made.entry, built.export, problem) if made.is_gone else made
 
 
-def find_held_out(root: Path) -> Iterator[Path]:
+def find_held_out(root: Path, record: DatasetRecord) -> Iterator[Path]:
     """The held-out half of the repack ``root``."""
-    origin = DatasetRecord.load(root).config.get("repacked_from", {})
+    origin = record.config.get("repacked_from", {})
     if origin.get("hold_out_people") is not None:
-        half = resolve(root).with_name(f"{resolve(root).name}-held-out")
+        half = resolve(root).with_name(resolve(root).name + HELD_OUT)
         if RECORD_NAME in file_names(half) and DatasetRecord.load(half).config.get("repacked_from") == origin:
             yield half
 
@@ -102,14 +102,14 @@ def find_kind(folder: Path) -> Kind | None:
 
 def forget_gone(root: Path) -> list[str]:
     """Delete the entries that are damaged, or whose derivative is no longer there. Returns what they were of."""
-    gone = {}
+    gone, record = {}, DatasetRecord.load(root)
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)
         except UserError:
             gone[file] = str(file)
             continue
-        if locate(root, entry).is_gone:
+        if locate(root, record, entry).is_gone:
             gone[file] = entry.path
     remove_files(list(gone))
     return list(gone.values())

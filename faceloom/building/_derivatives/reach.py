@@ -2,12 +2,14 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 from faceloom.building._derivatives.finding import Made, find_held_out, find_kind, find_made, find_own_export, locate
 from faceloom.errors import UserError
-from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER, Derivative, register, resolve
-from faceloom.shards._format.storage import remove_files
+from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER, Derivative, register
+from faceloom.shards._format.storage import remove_files, resolve
+from faceloom.shards.dataset import DatasetRecord
 
 _AHEAD = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
 
@@ -26,10 +28,14 @@ class Reach:
         """All derivatives, and theirs in turn, reached or not."""
         self._everywhere, self._places = everywhere, set(map(resolve, named))
         self._news: list[tuple[Made, Made | None]] = []
+        self._load = cache(DatasetRecord.load)  # a record lists every block
         self._walk()
         for folder, kind in kinds.items():
             if kind is not None:
-                self._add_named(folder, [locate(root, Derivative.at(root, kind, folder)) for root in self.datasets])
+                self._add_named(
+                    folder,
+                    [locate(root, self._load(root), Derivative.at(root, kind, folder)) for root in self.datasets],
+                )
 
     def has(self, made: Made) -> bool:
         """Whether the takedown cleans ``made``."""
@@ -44,14 +50,17 @@ class Reach:
                 remove_files([made.origin / DERIVATIVES_FOLDER / before.entry.name])
 
     def _walk(self) -> None:
-        halves = [half for root in self.datasets for half in find_held_out(root) if half not in self._places]
+        halves = [
+            half for root in self.datasets for half in find_held_out(root, self._load(root)) if half not in self._places
+        ]
         self.datasets += halves
         self._places.update(halves)
         named, waiting, seen = list(self.datasets), list(self.datasets), set(map(resolve, self.datasets))
         while waiting:
-            own = list(find_own_export(root := waiting.pop(0)))
+            root = waiting.pop(0)
+            own = list(find_own_export(root, self._load(root)))
             self._places.update(resolve(made.path) for made in own if root in self.datasets)
-            for made in (*own, *find_made(root, named)):
+            for made in (*own, *find_made(root, self._load(root), named)):
                 is_spared = made.is_ahead and resolve(made.path) not in self._places
                 self.made.append(replace(made, problem=_AHEAD.format(root)) if is_spared else made)
                 if not made.is_dataset or made.problem:

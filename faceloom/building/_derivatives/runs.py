@@ -7,8 +7,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.derivatives import resolve
-from faceloom.shards._format.storage import files_below, read_bytes
+from faceloom.shards._format.storage import files_below, read_bytes, resolve
 from faceloom.shards._reading.gaps import Gaps
 from faceloom.shards._reading.skipped import KEY
 from faceloom.shards.dataset import DatasetRecord

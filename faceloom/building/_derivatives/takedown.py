@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 from faceloom.building._derivatives.finding import Made
@@ -12,9 +13,8 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.derivatives import resolve
 from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
-from faceloom.shards._format.storage import remove_files
+from faceloom.shards._format.storage import remove_files, resolve
 from faceloom.shards._removing.takedown import Found, Request, find, take_down
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._archives.index import remove_indexes
@@ -31,6 +31,7 @@ class Takedown:
 
     def __init__(self, reach: Reach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach, self._request = reach, request
+        self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
         self.outputs = self._list_outputs()
         """What follows each dataset: the files of its build, and its other exports."""
         self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
@@ -133,7 +134,7 @@ class Takedown:
         """Whether the condition that chose the samples of ``made`` names a person who is taken down."""
         where = read_record(made.path).where if made.entry.kind == "export" else None
         if made.is_dataset:
-            where = DatasetRecord.load(made.path).config.get("repacked_from", {}).get("where")
+            where = self._load(made.path).config.get("repacked_from", {}).get("where")
         return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
 
     def _may_hold(self, made: Made) -> bool:
@@ -145,14 +146,14 @@ class Takedown:
         if made.problem:
             return True
         if made.entry.kind == "evaluation":
-            base = DatasetRecord.load(made.origin)
+            base = self._load(made.origin)
             return bool(list_showing(made.path, base, found.rows)) if found else not self._is_clean(made.origin)
         if made.is_dataset:
             return not self._is_clean(made.path)
         if not self._is_clean(made.origin) if found is None else found.changes:
             return True
         record = read_record(made.path)
-        is_current = record.dataset == DatasetRecord.load(made.origin).checksum
+        is_current = record.dataset == self._load(made.origin).checksum
         return not is_current and record.takedowns < len(read_receipts(made.origin))
 
     def _is_clean(self, root: Path) -> bool:
@@ -179,10 +180,10 @@ class Takedown:
     def _list_videos(self, run: Made) -> list[Path]:
         if run.problem or not self._find_use(run).validates:
             return []
-        return list_showing(run.path / "validation", DatasetRecord.load(run.origin), self._found[run.origin].rows)
+        return list_showing(run.path / "validation", self._load(run.origin), self._found[run.origin].rows)
 
     def _find_use(self, run: Made) -> Use:
-        return (None if run.problem else find_use(run.path, run.origin, DatasetRecord.load(run.origin))) or Use()
+        return (None if run.problem else find_use(run.path, run.origin, self._load(run.origin))) or Use()
 
 
 def _remove_indexes() -> None:

@@ -26,8 +26,8 @@ from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sources import hash_sources
+from faceloom.shards._format.storage import resolve
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
 
 _NO_LIST = 0
 
@@ -103,7 +103,7 @@ class Relisting:
 
     def _follow_list(self, listed: pa.Table, is_listed: Flags, revised: pa.Array) -> None:
         footage, clips, sources = self._request.footage, self._clips, self.seen["source"]
-        name = hash_version(str(footage if is_remote(footage) else footage.resolve()))
+        name = hash_version(str(resolve(footage)))
         last = look_up(self.seen, clips["source"])
         is_own = flags(pc.equal(last["list"], name)) | self._guess_own(flags(last["list"].is_null()))
         is_same = (is_own & (is_listed | flags(clips["moved"]))).any()

@@ -183,7 +183,7 @@ def find_returned(
     same_bytes = among(_read_if_alike(asked, checksums, contents), checksums)
     same_stamp = among(asked["stamp"], lost["stamp"].filter(pc.equal(lost["taken_down"], "")))
     paths = taken_down.keys if len(lost) else _list_blind_keys(receipts)
-    same_path = np.array([bool(path) and file_key(path) in paths for path in asked["path"].to_pylist()], bool)
+    same_path = np.array([bool(paths and path) and file_key(path) in paths for path in asked["path"].to_pylist()], bool)
     names = pc.binary_join_element_wise(*asked.select(NAMES).filter(same_path).columns, "/")
     same_path[same_path.copy()] = ~np.any([taken_down.among(kind, names) for kind in ("source", "closed", "lost")], 0)
     found[found.copy()] = same_bytes | (is_new[found] & (same_stamp | same_path))
