@@ -163,11 +163,12 @@ def _driver(driver: Sighting) -> list[str]:
         first = f"running: {holder} ({duration(running_s)}), {seen}"
     else:
         first = f"its driver is gone: {holder}, {seen}; the same command resumes it"
+    waiting = [f"  {reason}" for reason in holder.waiting if driver.at_work]
     state = read_state(holder.state)
     if state is None:  # the run has only just started, or another version wrote the state
-        return [first]
+        return [first, *waiting]
     if not driver.at_work:
         state["clips_per_s"] = None
     decided = f"{state['decided']} of {counted(state['clips'], 'clip')} decided, including those of open blocks"
     blocks = f"{counted(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
-    return [first, *(f"  {line}" for line in [decided, *describe(state), blocks])]
+    return [first, *waiting, *(f"  {line}" for line in [decided, *describe(state), blocks])]

@@ -22,6 +22,7 @@ from types import TracebackType
 from typing import Any, NoReturn
 
 from faceloom.errors import UserError
+from faceloom.host._waiting import list_waiting
 from faceloom.runtime.lease_file import (
     RENEW_S,
     Holder,
@@ -42,6 +43,13 @@ logger = getLogger("faceloom.lease")
 EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
+_held: list["Lease"] = []
+
+
+def _check_held() -> None:
+    """Call :meth:`Lease.check` for every lease that this process holds."""
+    for lease in _held.copy():
+        lease.check()
 
 
 class Lease:
@@ -71,6 +79,7 @@ class Lease:
         except Exception as error:  # every fsspec backend has exceptions of its own
             raise UserError(f"cannot write {self.path}: {error}; free some space or fix the permissions") from None
         self._me, self._renewed = me, clock()
+        _held.append(self)
         threading.Thread(target=self._renew_on, name="lease", daemon=True).start()
         return self
 
@@ -78,6 +87,7 @@ class Lease:
         self, _kind: type[BaseException] | None, _error: BaseException | None, _: TracebackType | None
     ) -> None:
         self._ended.set()
+        _held.remove(self)
         assert self._me is not None
         try:
             with self._no_renewal(), exclusively(self.path):
@@ -177,6 +187,8 @@ class Lease:
                 self._taken_over_by = parse(found) or replace(self._me, host="an unknown host", pid=0)
                 return
             now = time.time()
-            self._me = replace(self._me, renewed_at=now, renewals=self._me.renewals + 1, state=self._state)
+            self._me = replace(
+                self._me, renewed_at=now, renewals=self._me.renewals + 1, state=self._state, waiting=list_waiting()
+            )
             write(self.path, self._me)
             self._renewed = clock()

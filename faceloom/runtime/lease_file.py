@@ -40,6 +40,8 @@ class Holder:
     renewals: int = 0
     state: Mapping[str, Any] = field(default_factory=dict)
     """The state of its run."""
+    waiting: tuple[str, ...] = ()
+    """What it waits for."""
 
     @classmethod
     def this_process(cls, doing: str) -> "Holder":

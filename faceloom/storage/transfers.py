@@ -39,6 +39,8 @@ class StorageConfig(Section):
 
     tries: int = Field(8, ge=1)
     """How often a transfer is tried if the storage is busy or the connection breaks. The waits grow from 1 to 60 s."""
+    wait_s: float = Field(21_600.0, ge=0, exclude_if=lambda wait_s: wait_s == 21_600.0)
+    """Seconds for which a run waits if a storage that has worked fails as a whole, or its credentials expire."""
     scratch: str | None = None
     """Folder for copies of remote files, on a disk of the node. By default the system's (``TMPDIR``)."""
     source_mib: int = Field(4096, ge=1)
