@@ -1,4 +1,4 @@
-"""One phase of ``bench.scale``, in a process of its own. Prints the driver's CPU seconds by step, and its peak memory.
+"""One phase of ``bench.scale``, in a process of its own. Prints CPU seconds, the driver's calls and its memory by step.
 
     python -m bench.scale_build FOLDER analyse         # the one real analysis
     python -m bench.scale_build FOLDER build VIDEOS    # the real `build`, on so many videos in all
@@ -6,6 +6,8 @@
 
 With ``--by-block``, a task decides a whole block, describes three of its samples and repeats their captions, and no length is
 read. That leaves out the engine's four calls per video, which would take hours on two cores.
+
+Give ``--for`` and ``--stills`` to ``analyse``, too. ``--nodes`` starts a head without CPUs, and so many nodes with two each.
 """
 
 import argparse
@@ -13,9 +15,9 @@ import io
 import json
 import os
 import pickle
-import resource
-import time
-from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,18 +25,22 @@ from types import SimpleNamespace
 import av
 import numpy as np
 import ray
+from ray.cluster_utils import Cluster
 from rich.console import Console
 
-from bench.scale_workers import SECONDS, StandIn, analyse, decide_block
+from bench.scale_meter import Meter
+from bench.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
 from faceloom.building._request import Request
 from faceloom.building._run import Build
 from faceloom.building._steps import Step, StepDisplay
 from faceloom.curation import run
 from faceloom.curation._lengths import LengthReader
+from faceloom.curation._stills import runner as stills
 from faceloom.runtime._tasks import map_tasks
-from faceloom.runtime.engine import Engine
 from faceloom.shards._format import decisions, people, places
 from faceloom.shards.dataset import DatasetRecord
+from tests.clusters import add_node
+from tests.ray_calls import counting_calls
 
 _SETTINGS = ["character.min_face_px=36", "crop.max_upscale=6", "face.encoder=none", "flow.model=none"]
 # A stand-in would be replaced every few seconds.
@@ -48,28 +54,54 @@ def main() -> None:
     parser.add_argument("phase", choices=["analyse", "build", "drop"])
     parser.add_argument("videos", type=int, nargs="?", default=0)
     parser.add_argument("--by-block", action="store_true")
+    parser.add_argument("--for", dest="target")
+    parser.add_argument("--stills", type=int)
+    parser.add_argument("--nodes", type=int, default=0)
+    parser.add_argument("--set", action="append", default=[])
     given = parser.parse_args()
-    request = Request(given.folder / "talks", given.folder / "out", overrides=_SETTINGS, address="local")
+    request = Request(
+        given.folder / "talks", given.folder / "out", overrides=[*_SETTINGS, *given.set], stills=given.stills
+    )
+    if given.target:
+        request = replace(request, target=given.target, frames=49, size="256x256")
     template = given.folder / "template.pickle"
     if given.phase == "analyse":
         template.parent.mkdir(parents=True, exist_ok=True)
-        template.write_bytes(pickle.dumps(analyse(request.recipe.settings())))
+        template.write_bytes(pickle.dumps(analyse(request.recipe.settings(), whole=bool(given.stills))))
     elif given.phase == "drop":
         print(_drop(request.dataset))
     else:
         _write_videos(request.footage, given.videos)
         worker = type("Worker", (StandIn,), {"template": pickle.loads(template.read_bytes())})  # noqa: S301 - our own
         run.FaceWorker = run.FlowWorker = ray.remote(worker)
+        stills._run_job = search_without_pixels
         if given.by_block:
-            Engine.run = lambda engine: _run_by_block(engine._procedure, worker)
+            run.Runner._decide_blocks = lambda runner: _run_by_block(runner, worker)
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
-        print(json.dumps(_build(request)))
+        with _start_nodes(given.nodes) as address, counting_calls() as calls:
+            print(json.dumps(_build(replace(request, address=address), Meter(calls))))
+
+
+@contextmanager
+def _start_nodes(count: int) -> Iterator[str]:
+    """Yields the address."""
+    if not count:
+        yield "local"
+        return
+    cluster = Cluster()
+    try:
+        for cpus in (0, *[2] * count):
+            add_node(cluster, cpus)
+        yield cluster.address
+    finally:
+        ray.shutdown()
+        cluster.shutdown()
 
 
 def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
     run.write_block = SimpleNamespace(remote=lambda *arguments: arguments)
     jobs = ((clips, runner.write(part, [], [])) for part, clips in runner._plan.blocks())
-    for written in map_tasks(partial(decide_block, worker), jobs, "block", runner._plan.blocks_left):
+    for written in map_tasks(partial(decide_block, worker, runner._precutter), jobs, "block", runner._plan.blocks_left):
         runner.committed(written.shard.part, written)
 
 
@@ -87,42 +119,29 @@ def _write_videos(folder: Path, count: int) -> None:
         path.write_bytes(video.getvalue() + b"\0\0\0\x10free" + number.to_bytes(8))
 
 
-def _build(request: Request) -> dict[str, object]:
-    cpu_s, wall_s, last = Counter[str](), Counter[str](), ["setup", time.process_time(), time.monotonic()]
-    announce, loop, loop_s = StepDisplay.announce, Engine.run, list[float]()
-    peak_mib: dict[str, int] = {}
-
-    def begin(name: str) -> None:
-        now = [name, time.process_time(), time.monotonic()]
-        cpu_s[last[0]] += round(now[1] - last[1], 2)
-        wall_s[last[0]] += round(now[2] - last[2], 2)
-        peak_mib[last[0]] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
-        last[:] = now
+def _build(request: Request, meter: Meter) -> dict[str, object]:
+    announce, decide = StepDisplay.announce, run.Runner._decide_blocks
 
     def announce_step(display: StepDisplay, step: Step) -> None:
-        begin("plan" if step is Step.CURATE else step.name.lower())
+        meter.begin("plan" if step is Step.CURATE else step.name.lower())
         announce(display, step)
 
-    def run_engine(engine: Engine) -> None:
-        begin("engine")
-        before_s = time.thread_time()
-        loop(engine)
-        loop_s.append(time.thread_time() - before_s)
-        begin("seal")
+    def decide_blocks(runner: run.Runner) -> None:
+        meter.begin("engine")
+        decide(runner)
+        meter.begin("seal")
 
-    StepDisplay.announce, Engine.run = announce_step, run_engine
+    StepDisplay.announce, run.Runner._decide_blocks = announce_step, decide_blocks
     with request.out.with_name("output.txt").open("a") as output:
         result = Build(request, Console(file=output)).run()
-    begin("")
-    blocks = DatasetRecord.load(request.dataset).manifest.blocks
+    meter.begin("")
     return {
         "samples": result.samples,
-        "blocks": blocks,
+        "stills": result.stills,
+        "blocks": DatasetRecord.load(request.dataset).manifest.blocks,
         "cores": len(os.sched_getaffinity(0)),
-        "peak_mib": peak_mib,
-        "loop_s": sum(loop_s),
-        "cpu_s": cpu_s,
-        "wall_s": wall_s,
+        "loop_s": meter.steps["main_thread_s"]["engine"],
+        **meter.steps,
     }
 
 

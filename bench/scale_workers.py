@@ -1,9 +1,11 @@
 """Stand-ins for the face and flow workers of ``bench.scale``. They repeat one real analysis under new names.
 
 Every video gives the two tracks and three samples of the demo's two men. A person has five tracks, and one video in 14 is a
-copy. A sample has one frame of landmarks and no pictures, so that a million fit on a disk.
+copy. A sample has one frame of landmarks and no pictures, so that a million fit on a disk. Exported clips and stills are a
+few bytes, and no pixels of a still are judged. For stills, each video stores its whole analysis.
 """
 
+import hashlib
 import json
 from dataclasses import dataclass, replace
 from functools import cache
@@ -15,8 +17,12 @@ import numpy as np
 import pyarrow as pa
 
 from bench.copies import _LOOKS, _make_up
+from faceloom.curation._cut.drafts import Draft
+from faceloom.curation._stills.runner import _run_job, _Search
 from faceloom.curation._writing import Written, write_block
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._precuts import Precut
+from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
@@ -48,13 +54,13 @@ class Template:
     analysis: dict[str, pa.Table]
 
 
-def analyse(config: CurationConfig) -> Template:
-    """Run the real workers once."""
+def analyse(config: CurationConfig, *, whole: bool = False) -> Template:
+    """Run the real workers once. Stills need the ``whole`` analysis."""
     face, flow = FaceWork(config), FlowWork(config)
     decided = face.decide(Clip("talks", "two_men.mp4", str(fetched.model("demo/two_men.mp4"))))
     decisions, samples = zip(*(flow.finish(*each) for each in decided), strict=True)
-    assert len(samples) == SAMPLES
-    tables = {name: face._analysis[name] for name in ("embeddings", "parts")}
+    assert len(samples) == SAMPLES, len(samples)
+    tables = face._analysis if whole else {name: face._analysis[name] for name in ("embeddings", "parts")}
     return Template(list(decisions), list(map(_shorten, samples)), tables)
 
 
@@ -71,8 +77,9 @@ class StandIn:
 
     template: Template
 
-    def __init__(self, *_: object) -> None:
+    def __init__(self, *arguments: object) -> None:
         self._group = -1
+        self.precutter = next((each for each in arguments if isinstance(each, Precutter)), None)
 
     def allowance_s(self, _clip: Clip) -> float:
         """No clip takes longer."""
@@ -90,20 +97,28 @@ class StandIn:
         signatures, embeddings = self._make_up(number)
         clips = [replace(clip, t0_s=each.clip.t0_s, t1_s=each.clip.t1_s, box=each.clip.box) for each in old]
         ids = {each.clip.clip_id: new.clip_id for each, new in zip(old, clips, strict=True)}
+        # The keys of a whole analysis depend on its source, and the ids of stills on the checksum.
+        is_whole = "census" in self.template.analysis
+        checksum = f"{number}:0" if is_whole else old[0]._file_checksum
         for sample, (before, now) in zip(self.template.samples, ids.items(), strict=True):
-            yield _ShortSample(sample | {"meta.json": sample["meta.json"].replace(before.encode(), now.encode())})
+            meta = sample["meta.json"].replace(before.encode(), now.encode())
+            if self.precutter is not None:
+                precut = Precut(_FILES["video.mp4"], 2 * now, self.precutter.lengths[-1])
+                self.precutter.store(Draft({}, json.loads(meta), _precut=precut.to_bytes()), checksum)
+            yield _ShortSample(sample | {"meta.json": meta})
         own = {
             "embeddings": {"embedding": embeddings, "face_height_px": [200.0] * 2},
-            "parts": {"source": [f"{number}:0"]},
+            "parts": {} if is_whole else {"source": [f"{number}:0"]},
         }
         yield {
-            name: _change(table, clip_id=[clip.clip_id] * len(table), **own[name])
+            name: _change(table, clip_id=[clip.clip_id] * len(table), **own.get(name, {}))
             for name, table in self.template.analysis.items()
         }
         yield [
             replace(
                 each,
                 clip=new,
+                _file_checksum=checksum,
                 of_clip=ids.get(each.of_clip),
                 track=ids[each.track],
                 signature=each.signature and signatures[each.lane],
@@ -131,9 +146,12 @@ class StandIn:
         return list(map(Signature, self._faces[own], self._motion[own])), list(self._embeddings[own].astype(np.float32))
 
 
-def decide_block(worker: type[StandIn], job: tuple[list[Clip], tuple[Any, ...]]) -> Written:
+def decide_block(
+    worker: type[StandIn], precutter: Precutter | None, job: tuple[list[Clip], tuple[Any, ...]]
+) -> Written:
     """Decide the clips of a block in one task, and give them to the real writer with its other arguments."""
     (clips, (root, part, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
+    work.precutter = precutter
     for clip in clips:
         *drafts, analysis, (first, *further) = work._decide_as_stream(clip)
         decisions += [replace(first, _analysis=analysis), *further]
@@ -147,6 +165,18 @@ def decide_block(worker: type[StandIn], job: tuple[list[Clip], tuple[Any, ...]])
 
     with patch("ray.get", lambda value: value):
         return write_block._function(root, part, decisions, samples, *settings, describe_once)
+
+
+def search_without_pixels(*arguments: Any) -> Any:
+    """The real search for stills, in which each frame that is worth decoding is kept."""
+
+    def cut(_search: _Search, _frame: object, row: dict[str, Any], *_: object) -> bytes:
+        look = hashlib.shake_128(row["still_id"].encode()).digest(192)
+        row |= {"look": look, "crop": [0, 0, 512, 512], "width": 512, "height": 512}
+        return _FILES["face.jpg"]
+
+    with patch.object(_Search, "_cut", cut), patch(f"{_Search.__module__}._load_checker", str):
+        return _run_job(*arguments)
 
 
 @cache
