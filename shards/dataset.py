@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
+from faceloom.shards._format.reading_once import shared
 from faceloom.shards._format.record import Record, SealedRecord
 from faceloom.shards._format.replacing import UnfinishedReplacement, discard_prepared, put_in_place
 from faceloom.shards._format.storage import read_bytes
@@ -270,6 +271,7 @@ class DatasetRecord(SealedRecord):
         return record
 
     @classmethod
+    @shared
     def load(cls, root: AnyPath, name: str = RECORD_NAME) -> "DatasetRecord":
         """Read ``root/dataset.json``. If files of the dataset were being replaced when that was interrupted, finish it.
 

@@ -8,27 +8,30 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.dataset as ds
+import pyarrow.parquet as pq
 
 from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import first_windows, unplaced, window_frames
 from faceloom.curation._time.table import COLUMNS, stretch_table
-from faceloom.curation.audit.views import views
+from faceloom.curation.audit._looking_up import ClipFinder
 from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.ledger import TELEMETRY_FOLDER
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
-from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.inventory import open_if_there
 from faceloom.shards._format.ledger_columns import CUT
-from faceloom.shards._format.left_out import DROPPED, REPLACED, reasons_of
+from faceloom.shards._format.left_out import REPLACED
 from faceloom.shards._format.people_of_samples import lanes_with
+from faceloom.shards._format.reading_once import reading_once
 from faceloom.shards._format.replaced import read_replaced
 from faceloom.shards._format.ustar import BLOCK, padding
-from faceloom.shards._format.verdicts import read_verdicts, tell_doubt
-from faceloom.shards.dataset import DatasetRecord, tar_path
+from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.layers import layer_names
+from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.location import AnyPath
 
 _WINDOW = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
@@ -97,21 +100,21 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     A source key finds the clip of the manifest; an id also finds a further window. Raises :class:`UserError` if no clip
     matches, or if several do, and then lists their ids.
     """
-    dataset = find_dataset(dataset)
+    with reading_once():
+        return _tell(find_dataset(dataset), clip)
+
+
+def _tell(dataset: Path, clip: str) -> Story:
     record = DatasetRecord.load(dataset)
-    tables = views(dataset)
-    replaced = set(read_replaced(dataset).ids.to_pylist())
-    row, part = _row(tables["ledger"], dataset, clip, replaced)
+    finder, replaced = ClipFinder(dataset, record), set(read_replaced(dataset).ids.to_pylist())
+    row, part = _row(finder, dataset, clip, replaced)
     config = recorded_config(record.config)
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
     }
-    of_part = pc.field("part") == part
-    cost = tables["telemetry"].to_table(filter=of_part & (pc.field("clip_id") == row["clip_id"])).to_pylist()
-    members = tables["samples"].to_table(filter=of_part & (pc.field("key") == row["clip_id"])).to_pylist()
-    windows = tuple(_other_windows(tables["ledger"], row))
-    left_out = SampleTable(dataset).left_out()
-    left_out = left_out.filter(pc.is_in(left_out["clip_id"], pa.array([each["clip_id"] for each in (row, *windows)])))
+    cost = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+    of_clip = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
+    left_out = finder.find_left_out(of_clip["clip_id"].to_pylist())
     return Story(
         clip={name: row.get(name) for name in (*MANIFEST_SCHEMA.names, "of_clip", "window", CUT)}
         | _person(dataset, row),
@@ -122,8 +125,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
         decoder=row["decoder"],
         wall_s={each["stage"]: each["wall_s"] for each in cost},
         cpu_s={each["stage"]: each["cpu_s"] for each in cost},
-        sample=tuple(_lies(dataset, part, members)),
-        windows=windows,
+        sample=tuple(_lies(dataset, part, row["clip_id"])),
+        windows=tuple(each for each in of_clip.select(_WINDOW).to_pylist() if each["clip_id"] != row["clip_id"]),
         made_by={
             "config": record.config_fingerprint,
             "fields": dict(record.fingerprints),
@@ -131,9 +134,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },
         texts={name: row[name] for name in own_texts(config) if row.get(name) is not None},
-        stretches=tuple(_stretches(dataset, window_frames(record), tables["ledger"], row)),
-        left_out=_with_drops(dataset, part, reasons_of(left_out))
-        | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED),
+        stretches=tuple(_stretches(dataset, window_frames(record), of_clip, part)),
+        left_out=left_out | dict.fromkeys(replaced & {row["clip_id"]}, REPLACED),
     )
 
 
@@ -150,12 +152,8 @@ def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
     return f"{source_key} [{t0_s:.6g} s to {'the end' if t1_s is None else f'{t1_s:.6g} s'}]"
 
 
-def _row(ledger: ds.Dataset, dataset: Path, clip: str, replaced: set[str]) -> tuple[dict[str, Any], int]:
-    is_named = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip)
-    try:
-        rows = ledger.to_table(filter=is_named).to_pylist()
-    except (pa.ArrowException, OSError) as error:
-        raise UserError(f"{error}; to see what is damaged, run: faceloom verify {dataset}") from None
+def _row(finder: ClipFinder, dataset: Path, clip: str, replaced: set[str]) -> tuple[dict[str, Any], int]:
+    rows = finder.find_rows([clip], "clip_id", "source_key").to_pylist()
     found = [row for row in rows if row["clip_id"] == clip] or [row for row in rows if row.get("of_clip") is None]
     found = [row for row in found if row["clip_id"] not in replaced] or found
     if not found:
@@ -176,15 +174,18 @@ def _person(dataset: Path, row: Mapping[str, Any]) -> dict[str, Any]:
     return dict(lanes[0]) if lanes else {}
 
 
-def _with_drops(dataset: Path, part: int, reasons: dict[str, str]) -> dict[str, str]:
-    """``reasons``, in which a drop says what was dropped, and when."""
-    if DROPPED not in reasons.values():
-        return reasons
-    verdicts, told = read_verdicts(dataset, [part]), {}
-    for row, drops in verdicts.drops.items():
-        each = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
-        told[verdicts.samples["clip_id"][row].as_py()] = tell_doubt(drops) or f"{DROPPED} ({'; '.join(each)})"
-    return {clip: told.get(clip, reason) for clip, reason in reasons.items()}
+def _read_rows(dataset: Path, file: str, column: str, clip: str) -> list[dict[str, Any]]:
+    """The rows of ``file`` that have ``clip`` in ``column``; none if there is no such file."""
+    try:
+        if (source := open_if_there(dataset, file)) is None:
+            return []
+        with pq.ParquetFile(source) as opened:
+            rows = opened.read(use_threads=False)
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(
+            f"{dataset / file} cannot be read ({error}); see what is damaged: faceloom verify {dataset}"
+        ) from None
+    return list(rows.filter(pc.equal(rows[column], clip)).to_pylist())
 
 
 def _asked(statistics: Mapping[str, float], config: CurationConfig) -> list[Asked]:
@@ -202,11 +203,11 @@ def _asked(statistics: Mapping[str, float], config: CurationConfig) -> list[Aske
     return answers
 
 
-def _lies(dataset: Path, part: int, members: list[dict[str, Any]]) -> list[Lies]:
-    layers = dict.fromkeys(member["layer"] for member in members)
+def _lies(dataset: Path, part: int, clip: str) -> list[Lies]:
     places = []
-    for layer in layers:
-        own = [member for member in members if member["layer"] == layer]
+    for layer in sorted({BASE_LAYER, *layer_names(dataset)}):
+        if not (own := _read_rows(dataset, index_path("", part, layer).as_posix(), "key", clip)):
+            continue
         start = min(member["offset"] for member in own) - BLOCK
         end = max(member["offset"] + member["nbytes"] + len(padding(member["nbytes"])) for member in own)
         file = str(tar_path(dataset, part, layer).relative_to(dataset))
@@ -214,20 +215,9 @@ def _lies(dataset: Path, part: int, members: list[dict[str, Any]]) -> list[Lies]
     return places
 
 
-def _other_windows(ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str, Any]]:
-    if "of_clip" not in ledger.schema.names:
-        return []
-    clip = row["of_clip"] or row["clip_id"]
-    siblings = (pc.field("clip_id") == clip) | (pc.field("of_clip") == clip)
-    rows = ledger.to_table(columns=list(_WINDOW), filter=siblings).to_pylist()
-    return [each for each in rows if each["clip_id"] != row["clip_id"]]
-
-
-def _stretches(dataset: Path, frames: int, ledger: ds.Dataset, row: Mapping[str, Any]) -> list[dict[str, Any]]:
-    clip = row["of_clip"] or row["clip_id"]
-    of_clip = (pc.field("clip_id") == clip) | (pc.field("of_clip") == clip)
-    rows = ledger.to_table(columns=[*COLUMNS, "track"], filter=of_clip)
-    table = stretch_table(rows, frames, first_windows(dataset, row["part"], rows, unplaced(rows), frames))
+def _stretches(dataset: Path, frames: int, of_clip: pa.Table, part: int) -> list[dict[str, Any]]:
+    rows = of_clip.select(list(dict.fromkeys([*COLUMNS, "track"])))
+    table = stretch_table(rows, frames, first_windows(dataset, part, rows, unplaced(rows), frames))
     table = with_persons(dataset, table, rows)
     return list(table.drop_columns(["dataset", "source_key", "clip_id", "seconds", "person_seconds"]).to_pylist())
 

@@ -239,12 +239,14 @@ def explain(
     from faceloom.curation.audit.display import story_as_json, story_tables
     from faceloom.curation.audit.explain import explain as story_of
     from faceloom.curation.config import recorded_config
+    from faceloom.shards._format.reading_once import reading_once
     from faceloom.shards.dataset import DatasetRecord
 
-    tries = find_tries(dataset, clip)
-    story = None if any(each["still_id"] == clip for each in tries) else story_of(dataset, clip)
-    if story and story.clip["source_key"] != clip:
-        tries = find_tries(dataset, story.clip["source_key"])
+    with reading_once():
+        tries = find_tries(dataset, clip)
+        story = None if any(each["still_id"] == clip for each in tries) else story_of(dataset, clip)
+        if story and story.clip["source_key"] != clip:
+            tries = find_tries(dataset, story.clip["source_key"])
     if as_json:
         print_json((story_as_json(story) if story else {}) | ({"stills": tries} if tries else {}))
         return

@@ -22,12 +22,15 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import counting
+from faceloom.shards._format import key_hashes
 from faceloom.shards._format.column_ranges import read_columns
 from faceloom.shards._format.storage import (
     _table_bytes,
     file_names,
     is_temporary,
     map_parts,
+    parquet_source,
+    remove_files,
     write_table,
 )
 from faceloom.shards.dataset import DatasetRecord
@@ -41,6 +44,8 @@ LEAST_BLOCKS = 64
 """On a disk, fewer blocks are read quickly enough one by one."""
 _LEAST_SHARE = 1 / 32
 """Of a volume. Fewer blocks are cheaper to read from their own files."""
+INDEX_BLOCKS, LEAST_INDEXED = 4096, 257
+"""The blocks in one file of an index, and in the smallest dataset that has one."""
 _AT_ONCE = 8
 _NAME = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
 _HEADER = b"faceloom.blocks"
@@ -59,6 +64,8 @@ class Extract:
     """Gets the dataset, a part and its version. Raises :class:`UserError` for damage. The table's metadata is not kept."""
     versions: Callable[[Path, DatasetRecord], Sequence[str]] | None = None
     """For each block, a text that changes whenever its table may. By default, the checksum of its ledger fragment."""
+    keys: tuple[str, ...] = ()
+    """Columns of text by which an index finds blocks."""
 
 
 @dataclass(frozen=True)
@@ -126,6 +133,12 @@ class Catalogue:
             else:
                 yield from _split(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
 
+    def read_index(self, extract: Extract) -> pa.Table:
+        """The :mod:`key_hashes` of the blocks whose index is up to date, in one request for :data:`INDEX_BLOCKS`."""
+        paths = list(self._list_indexes(extract))
+        tables = map_parts(self._root, lambda at: _read_index(paths[at]), range(len(paths)))
+        return pa.concat_tables([key_hashes.SCHEMA.empty_table(), *tables])
+
     def stored_parts(self, extract: Extract) -> set[int]:
         """The blocks whose volume of ``extract`` is up to date, from one listing."""
         names = file_names(self._root / CATALOGUE_FOLDER)
@@ -143,7 +156,8 @@ class Catalogue:
             for path in filter(is_temporary, list(folder.glob(f".{extract.name}-*"))):
                 path.unlink(missing_ok=True)
         files: dict[tuple[str, int], list[str]] = {}
-        for found in filter(None, map(_NAME.fullmatch, sorted(file_names(folder)))):
+        present = file_names(folder)
+        for found in filter(None, map(_NAME.fullmatch, sorted(present))):
             files.setdefault((found[1], int(found[2])), []).append(found[0])
         jobs = [
             (_Volume(folder.parent, extract, volume.first, volume.versions), [folder / name for name in names])
@@ -153,6 +167,21 @@ class Catalogue:
         ]
         is_large = len(self._record.ledger) >= LEAST_BLOCKS
         list(run(_store, jobs, "volume") if run and is_large else map(_store, jobs))
+        for extract in (each for each in extracts if each.keys):
+            indexes = Catalogue(folder.parent, self._record)._list_indexes(extract)
+            if lacking := [each for each in indexes.items() if each[0].name not in present]:
+                list(run(_store_index, lacking, "file") if run else map(_store_index, lacking))
+            own = (folder / name for name in present if name.startswith(f"{extract.name}-index-"))
+            remove_files([path for path in own if path not in indexes])
+
+    def _list_indexes(self, extract: Extract) -> dict[Path, list[_Volume]]:
+        """Their names are not those of volumes, so whatever removes rows deletes them whole."""
+        indexes = {}
+        volumes = self._list_volumes(extract) if len(self._record.ledger) >= LEAST_INDEXED else []
+        for own in (list(run) for _, run in groupby(volumes, lambda volume: volume.first // INDEX_BLOCKS)):
+            stamp = fingerprint(keys=extract.keys, volumes=[volume.path.name for volume in own])[:24]
+            indexes[self._root / CATALOGUE_FOLDER / f"{extract.name}-index-{own[0].first:05d}-{stamp}.parquet"] = own
+        return indexes
 
     def _list_volumes(self, extract: Extract) -> list[_Volume]:
         if extract not in self._volumes:
@@ -206,6 +235,28 @@ def _store(job: tuple[_Volume, list[Path]]) -> None:
     for path in earlier:
         if path != volume.path:
             path.unlink(missing_ok=True)
+
+
+def _store_index(job: tuple[Path, list[_Volume]]) -> None:
+    path, volumes = job
+    hashed = []
+    for volume in volumes:
+        if (table := _read_file(volume.path, volume.extract.keys)) is None:
+            return
+        blocks = _split(table, range(len(volume.parts)), reorder=False)
+        hashed.append(key_hashes.hash_blocks(zip(volume.parts, blocks, strict=True)))
+    write_table(path, pa.concat_tables(hashed))
+
+
+def _read_index(path: Path) -> pa.Table:
+    try:
+        with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
+            return file.read(use_threads=False).cast(key_hashes.SCHEMA)
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        pass
+    except (pa.ArrowException, OSError, ValueError) as error:
+        _warn_of_damage(str(path), str(error))
+    return key_hashes.SCHEMA.empty_table()
 
 
 def _read_file(path: Path, columns: Sequence[str] | None) -> pa.Table | None:

@@ -5,6 +5,7 @@ these files, because layers and training runs depend on its checksum. A file is 
 makes one look lost.
 """
 
+import io
 import json
 import os
 import re
@@ -21,8 +22,9 @@ from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.host import _locks
+from faceloom.shards._format.reading_once import shared
 from faceloom.shards._format.record import SealedRecord
-from faceloom.shards._format.storage import parquet_source, read_range
+from faceloom.shards._format.storage import read_bytes, read_range
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
 from faceloom.storage.location import is_remote
 
@@ -152,13 +154,19 @@ def open_if_there(root: Path, file: str) -> Path | BinaryIO | None:
     """The :func:`parquet_source` of ``file``; None if there is none. Lists no folder. Raises ``OSError``."""
     if not is_remote(root):
         return root / file if has_file(root, file) else None
+    return None if (data := _fetch(root, file)) is None else io.BytesIO(data)
+
+
+@shared
+def _fetch(root: Path, file: str) -> bytes | None:
     try:
-        return parquet_source(root / file)
+        return read_bytes(root / file)
     except (FileNotFoundError, PermissionError) as error:
         _confirm_absence(root, error)
         return None
 
 
+@shared
 def has_file(root: Path, file: str) -> bool:
     """Whether the dataset ``root`` has ``file``. Lists no folder. Raises ``OSError``."""
     try:

@@ -54,4 +54,4 @@ def read_checked(root: Path, part: int, sha256: str, columns: Sequence[str] | No
     return table
 
 
-LEDGER = Extract("ledger", 1, read_checked)
+LEDGER = Extract("ledger", 1, read_checked, keys=("clip_id", "of_clip", "source_key"))

@@ -34,27 +34,38 @@ SCHEMA = pa.schema(
 
 
 def read_left_out(
-    root: Path, parts: Sequence[int] | None = None, barred: pa.Table | None = None, replaced: Replaced | None = None
+    root: Path,
+    parts: Sequence[int] | None = None,
+    barred: pa.Table | None = None,
+    replaced: Replaced | None = None,
+    copies: pa.Table | None = None,
 ) -> pa.Table:
     """A row for each such sample of the dataset ``root``. ``barred`` is :func:`read_barred`, if that is known.
 
     A caller that knows all ``parts`` of the dataset spares a listing, which some storages refuse. Raises :class:`UserError`
-    if a file is lost or damaged.
+    if a file is lost or damaged. One that asks about few samples gives the rows of the ``copies`` that concern them.
     """
     replaced = read_replaced(root) if replaced is None else replaced
     barred = read_barred(root, parts, replaced) if barred is None else barred
     not_chosen, worse = (
-        _without_cuts(root, each, replaced) for each in (_not_chosen(root, parts), _worse_copies(root))
+        _without_cuts(root, each, replaced) for each in (_not_chosen(root, parts), _worse_copies(root, copies))
     )
     others = pa.concat_tables([barred, _without(not_chosen, barred)])
-    copies = despite(_without(worse, others), others["clip_id"].combine_chunks())
-    return pa.concat_tables([others, copies])
+    worse = despite(_without(worse, others), others["clip_id"].combine_chunks())
+    return pa.concat_tables([others, worse])
 
 
-def read_barred(root: Path, parts: Sequence[int] | None, replaced: Replaced, *, reviewed: bool = True) -> pa.Table:
+def read_barred(
+    root: Path,
+    parts: Sequence[int] | None,
+    replaced: Replaced,
+    *,
+    reviewed: bool = True,
+    copies: pa.Table | None = None,
+) -> pa.Table:
     """The rows of :func:`read_left_out` for the ``replaced`` samples and, if ``reviewed``, :func:`read_dropped`."""
     old = replaced.read_samples(parts)
-    dropped = read_dropped(root, parts, old, replaced.restored) if reviewed else SCHEMA.empty_table()
+    dropped = read_dropped(root, parts, old, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
     return pa.concat_tables([_unwanted(old, explain_replaced(old, replaced)), dropped])
 
 
@@ -64,7 +75,11 @@ def explain_replaced(rows: pa.Table, replaced: Replaced) -> pa.ChunkedArray:
 
 
 def read_dropped(
-    root: Path, parts: Sequence[int] | None = None, replaced: pa.Table | None = None, restored: Collection[str] = ()
+    root: Path,
+    parts: Sequence[int] | None = None,
+    replaced: pa.Table | None = None,
+    restored: Collection[str] = (),
+    copies: pa.Table | None = None,
 ) -> pa.Table:
     """Those rows of :func:`read_left_out` that a review has caused: the dropped samples, and their worse copies.
 
@@ -78,7 +93,7 @@ def read_dropped(
     if not len(drops):
         return SCHEMA.empty_table()
     dropped = _unwanted(_without(drops, replaced), DROPPED)
-    copies = reduce(_without, (dropped, kept, replaced), _worse_copies(root))
+    copies = reduce(_without, (dropped, kept, replaced), _worse_copies(root, copies))
     copies = _without_cuts(root, copies.filter(_is_replaced_by(copies, dropped["clip_id"])))
     return pa.concat_tables(
         [dropped, _unwanted(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_TOO, ""))]
@@ -154,8 +169,8 @@ def _not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
     return _unwanted(samples.filter(pc.invert(pc.is_in(samples["track"], chosen))), OTHER_PERSON)
 
 
-def _worse_copies(root: Path) -> pa.Table:
-    worse = left_out(read_copies(root))
+def _worse_copies(root: Path, copies: pa.Table | None) -> pa.Table:
+    worse = left_out(read_copies(root) if copies is None else copies)
     reasons = pc.binary_join_element_wise(IS_COPY, worse["better_source"], "")
     return pa.table([worse["clip_id"], worse["part"], reasons, worse["better_samples"]], schema=SCHEMA)
 

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.shards._format.id_index import IdIndex
 from faceloom.shards._format.places import SAMPLES, committed_parts, fragments, samples_in
+from faceloom.shards._format.reading_once import shared
 from faceloom.shards.dataset import DatasetRecord, _Revision
 
 
@@ -98,6 +99,7 @@ class Replaced:
         return IdIndex(self.ids)
 
 
+@shared
 def read_replaced(root: Path) -> Replaced:
     """For a reader of all committed blocks. These include the blocks of an unfinished run, so its revision counts."""
     with suppress(UserError):  # a ledger can be read without its record

@@ -58,9 +58,10 @@ def list_withheld(root: Path) -> set[str]:
     return {verdicts.samples["clip_id"][row].as_py() for row in verdicts.withheld}
 
 
-def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:
+def read_verdicts(root: Path, parts: Iterable[int] | None = None, replaced_in: Iterable[int] | None = None) -> Verdicts:
     """Those of these ``parts`` of the dataset ``root``, or of all. Without a decision, it lists no samples either.
 
+    ``replaced_in`` has the parts with the replaced samples of the sources that matter, if they are known.
     Raises :class:`UserError` if a file cannot be read.
     """
     decisions = [each for each in in_force(read_decisions(root)) if _is_about_samples(each)]
@@ -69,7 +70,7 @@ def read_verdicts(root: Path, parts: Iterable[int] | None = None) -> Verdicts:
     people = read_people(root, OF_PEOPLE) if any(each.of == "person" for each in decisions) else None
     samples, replaced = read_samples(root, parts), read_replaced(root)
     cuts = _read_made_cuts(root, samples, decisions)
-    return Judge(samples, people, replaced.read_samples(), cuts, replaced.restored).verdicts(decisions)
+    return Judge(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).verdicts(decisions)
 
 
 def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[Decision]) -> pa.Table | None:

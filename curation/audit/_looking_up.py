@@ -1,0 +1,74 @@
+"""Reads what a dataset knows of a few clips, from only the blocks that have them."""
+
+from collections.abc import Collection
+from functools import reduce
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.ledger import SCHEMA
+from faceloom.shards._contents.clips import joined
+from faceloom.shards._contents.presence import refuse_lost
+from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.key_hashes import find_blocks, hash_blocks
+from faceloom.shards._format.ledger_reading import LEDGER
+from faceloom.shards._format.left_out import DROPPED, read_barred, read_left_out, reasons_of
+from faceloom.shards._format.places import committed_parts, fragments
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.verdicts import read_verdicts, tell_doubt
+from faceloom.shards._format.worse_copies import read_copies
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import is_remote
+
+
+class ClipFinder:
+    """Of the committed blocks of the dataset ``root``. Everything raises :class:`UserError` for damage."""
+
+    def __init__(self, root: Path, record: DatasetRecord) -> None:
+        self._root, self._record = root, record
+        is_listed = is_remote(root) and record.ledger and record.in_work(root) is record
+        parts = set(range(len(record.ledger)) if is_listed else committed_parts(root))
+        stored = Catalogue(root, record).read_index(LEDGER)
+        others = sorted(parts.difference(stored["part"].to_pylist()))
+        self._index = pa.concat_tables([stored, hash_blocks(fragments(root, list(LEDGER.keys), others))])
+        self._parts, self._blocks = parts, dict[int, pa.Table]()
+
+    def find_rows(self, names: Collection[str], *columns: str) -> pa.Table:
+        """The ledger's rows, with their ``part``, that have one of ``names`` in one of these key ``columns``."""
+        parts = self._find_parts(names)
+        for part, rows in fragments(self._root, None, [part for part in parts if part not in self._blocks]):
+            self._blocks[part] = rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
+        rows = joined([SCHEMA.append(pa.field("part", pa.int32())).empty_table(), *(self._blocks[at] for at in parts)])
+        return rows.filter(reduce(pc.or_, (pc.is_in(rows[name], pa.array(names, pa.string())) for name in columns)))
+
+    def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
+        """The reason for each of these samples that training leaves out. That of a drop says what was dropped, and when."""
+        root, record = self._root, self._record
+        refuse_lost(root)
+        related, copies = _follow_copies(read_copies(root), set(ids))
+        rows, replaced = self.find_rows(related, "clip_id"), Replaced(root, record)
+        # What a decision means also depends on the earlier samples of its source.
+        revised = {part for each in record._replacements for part in each.parts}
+        earlier = revised.intersection(self._find_parts(set(rows["source_key"].to_pylist())) if revised else ())
+        parts = sorted(earlier.union(rows["part"].to_pylist()))
+        parts = [part for part in parts if part < record.manifest.blocks]
+        found = read_left_out(root, parts, read_barred(root, parts, replaced, copies=copies), replaced, copies)
+        reasons = reasons_of(found.filter(pc.is_in(found["clip_id"], pa.array(ids, pa.string()))))
+        if DROPPED in reasons.values():
+            verdicts = read_verdicts(root, parts, replaced_in=parts)
+            for row, drops in verdicts.drops.items():
+                if (clip := verdicts.samples["clip_id"][row].as_py()) in reasons:
+                    each = (f"the {drop.of}" + (f" at {drop.time}" if drop.time else "") for drop in drops)
+                    reasons[clip] = tell_doubt(drops) or f"{DROPPED} ({'; '.join(each)})"
+        return reasons
+
+    def _find_parts(self, names: Collection[str]) -> list[int]:
+        return [part for part in find_blocks(self._index, names) if part in self._parts]
+
+
+def _follow_copies(copies: pa.Table, ids: set[str]) -> tuple[set[str], pa.Table]:
+    """The ``ids`` with those of their better copies, on which their fate depends, and their rows of ``copies``."""
+    own = copies.filter(pc.is_in(copies["clip_id"], pa.array(ids, pa.string())))
+    better = set(pc.list_flatten(own["better_samples"]).to_pylist())
+    return (ids, own) if better <= ids else _follow_copies(copies, ids | better)
