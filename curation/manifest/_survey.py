@@ -1,26 +1,31 @@
 """What one command has seen of the footage's folders, so that none is listed twice. Paths are text, as in a manifest."""
 
 import hashlib
+import math
 import os
 import re
 from array import array
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from faceloom.curation.manifest._finding.answers import Answers
+from faceloom.curation.manifest._finding.key_ranges import Keys
 from faceloom.curation.manifest._listing import PLAIN
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
+from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.shards._format.versions import etag_of
 from faceloom.storage._archives.index import read_index
 from faceloom.storage._archives.names import follow_parts, split_member
+from faceloom.storage._archives.scouting import Reads, Spread, map_threads
 from faceloom.storage.location import _is_url, location
 from faceloom.storage.transfers import _walk, listing
 
@@ -35,6 +40,14 @@ MISSING, UNKNOWN = -1, -2
 _TIMES = ("LastModified", "last_modified", "updated", "mtime", "created")
 _WIDER = {16: 16_000, 256: 256_000, 4096: 4_096_000}
 """After so many folders below one, up to so many files are listed at once. On S3 that takes as many requests again."""
+_WIDER_IN_TASKS = 64
+"""A cluster lists so many times the files that were found in those folders."""
+_CLUSTER_ARCHIVES, _CLUSTER_BYTES, _CLUSTER_SCOUTS = 64, 4 << 30, 64
+"""From so many on, a cluster does the work."""
+_LARGE_SHARE = 1 / 4
+"""In one task, a remote tar with more of all bytes would hold up the others. Its scouts get the tasks instead."""
+_COMPRESSED = re.compile(r"\.(?:zip|t?gz)[^/]*$", re.IGNORECASE)
+_S3 = ("s3://", "s3a://")
 _NOT_AS_LISTED = re.compile(r"[^:]/\.{0,2}/|[?#]")
 
 
@@ -57,10 +70,13 @@ class Folder:
 
 
 class Survey:
-    """Listings of folders and archives. ``dataset`` keeps the ``answers`` for a later build."""
+    """Listings of folders and archives. ``dataset`` keeps the ``answers`` for a later build.
 
-    def __init__(self, dataset: Path | None = None) -> None:
-        self.answers = Answers(dataset)
+    ``join`` joins a running cluster. It is called only for large folders, and for many or large archives.
+    """
+
+    def __init__(self, dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> None:
+        self.answers, self._join = Answers(dataset, join), join
         self.listing = PLAIN
         """What the adapters list."""
         self.photos = False
@@ -83,13 +99,14 @@ class Survey:
         self._folders: dict[str, Folder | None] = {}
         self._walked: set[str] = set()
         self._listed_below: Counter[str] = Counter()
+        self._files_below: Counter[str] = Counter()
 
     def walk(self, root: str) -> Iterator[tuple[str, list[str]]]:
         """``root`` and each folder below it, with its files. It is remote or in an archive. Raises ``OSError``."""
         if inside := split_member(root):
             self.open_archives([inside[0]])
         elif self._walked.isdisjoint(_climb(root)):
-            self._add_tree(root, _list_tree(root))
+            self._add_tree(root, _list_tree(root, self._join))
         waiting = [root]
         while waiting:
             if folder := self._folders.get(path := waiting.pop()):
@@ -99,7 +116,7 @@ class Survey:
     def open_archives(self, archives: Iterable[str]) -> None:
         """List the members of those that are not known yet."""
         new = {archive: self._version_parts(archive) for archive in archives if archive not in self.problems}
-        for archive, answer in self.answers.ask(_list_members, new, "archive") if new else ():
+        for archive, answer in self._ask_archives(new) if new else ():
             if isinstance(answer, OSError):
                 self.problems[archive] = {"": f"cannot be read ({answer.strerror or answer})"}
             else:
@@ -116,9 +133,9 @@ class Survey:
             if inside := split_member(path):
                 self.open_archives([inside[0]])
             elif self._walked.isdisjoint(_climb(path)):
-                self._folders[path] = _list_folder(path)
-                if path.startswith(("s3://", "s3a://")):
-                    self._widen(path)
+                self._folders[path] = folder = _list_folder(path, self._join)
+                if path.startswith(_S3):
+                    self._widen(path, len(folder.names) if folder else 0)
         return self._folders[path] if path in self._folders else Folder()
 
     def stamp(self, path: str) -> Stamp:
@@ -145,17 +162,39 @@ class Survey:
             return None
         return f"{status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
+    def _ask_archives(self, versions: Mapping[str, str | None]) -> Iterator[tuple[str, Any]]:
+        def measure(part: str) -> int | None:
+            return size if (size := self.stamp(part)[0]) >= 0 else None
+
+        def is_much(new: list[str]) -> bool:
+            return len(new) >= _CLUSTER_ARCHIVES or sum(sizes[each] for each in new) >= _CLUSTER_BYTES
+
+        sizes = {each: (measure(each) or 0) + sum(follow_parts(each, measure)) for each in versions}
+        large, others = max(_CLUSTER_BYTES, _LARGE_SHARE * sum(sizes.values())), dict(versions)
+        for each, size in sizes.items():
+            if size > large and _is_url(each) and not _COMPRESSED.search(each):
+                read = partial(_list_members, spread=self._spread_scouts)
+                yield from self.answers.ask(read, {each: others.pop(each)}, "archive")
+        yield from self.answers.ask(_list_members, others, "archive", is_much)
+
+    def _spread_scouts(self, scout: Callable[[int], Reads], starts: Sequence[int]) -> Iterator[Reads]:
+        if are_many := len(starts) >= _CLUSTER_SCOUTS:
+            self._join()
+        return map_tasks(scout, starts, "range") if are_many and is_connected() else map_threads(scout, starts)
+
     def _version_parts(self, archive: str) -> str | None:
         first = self.version(archive)
         return first and " ".join([first, *follow_parts(archive, self.version)])
 
-    def _widen(self, listed: str) -> None:
+    def _widen(self, listed: str, files: int) -> None:
         """A list may name a million videos in a folder each, or three in a bucket of a billion files."""
         above = list(_climb(listed))[1:]
         self._listed_below.update(above)
+        self._files_below.update(dict.fromkeys(above, files))
         if root := next((each for each in above if self._listed_below[each] in _WIDER), None):
+            most = max(_WIDER[self._listed_below[root]], is_connected() * _WIDER_IN_TASKS * self._files_below[root])
             with suppress(OSError, UserError):
-                self._add_tree(root, _list_tree(root), _WIDER[self._listed_below[root]])
+                self._add_tree(root, _list_tree(root, self._join, most), most)
 
     def _add_tree(self, root: str, files: Iterator[tuple[str, Stamp]], most: int | None = None) -> None:
         """Take all ``files`` below ``root``, unless they are more than ``most``."""
@@ -189,9 +228,9 @@ def current_survey() -> Survey:
 
 
 @contextmanager
-def surveying(dataset: Path | None = None) -> Iterator[Survey]:
+def surveying(dataset: Path | None = None, join: Callable[[], object] = lambda: None) -> Iterator[Survey]:
     """Share all listings in the block, and with a surrounding one. Later changes to the folders are not seen."""
-    token = _current.set(survey := _current.get() or Survey(dataset))
+    token = _current.set(survey := _current.get() or Survey(dataset, join))
     try:
         yield survey
     finally:
@@ -226,13 +265,21 @@ def _stamp_entry(entry: Mapping[str, Any]) -> Stamp:
     return UNKNOWN if size is None else int(size), hash_version(size, mark) if mark else 0
 
 
-def _list_tree(root: str) -> Iterator[tuple[str, Stamp]]:
+def _list_tree(root: str, join: Callable[[], object], most: float = math.inf) -> Iterator[tuple[str, Stamp]]:
+    if root.startswith(_S3):
+        pages = Keys(root, _stamp_entry).list_pages(join, most)
+        files = (
+            (name, (page.stamps[2 * at], page.stamps[2 * at + 1]))
+            for page in pages
+            for at, name in enumerate(page.names)
+        )
+        return counting(files, None, "file")
     remote: Any = location(f"{root}/")
     above = remote.path.rstrip("/") + "/"
     return ((key.removeprefix(above), _stamp_entry(entry)) for key, entry in counting(_walk(remote), None, "file"))
 
 
-def _list_folder(path: str) -> Folder | None:
+def _list_folder(path: str, join: Callable[[], object]) -> Folder | None:
     if path.startswith(("http://", "https://")):  # a web server need not list its files
         return None
     folder = Folder()
@@ -240,7 +287,11 @@ def _list_folder(path: str) -> Folder | None:
         where = location(f"{path}/" if path else ".")
         if not _is_url(path):
             return Folder(sorted(os.listdir(where)))  # noqa: PTH208 - only names are needed
-        for entry in listing(where):
+        for page in Keys(path, _stamp_entry, flat=True).list_pages(join) if path.startswith(_S3) else ():
+            folder.names += page.names
+            folder.stamps += page.stamps
+            folder.folders += page.folders
+        for entry in () if path.startswith(_S3) else listing(where):
             if entry["type"] == "directory":
                 folder.folders.append(entry["name"].rstrip("/").rpartition("/")[2])
             else:
@@ -251,11 +302,12 @@ def _list_folder(path: str) -> Folder | None:
     except (OSError, UserError, NotImplementedError):
         return None
     folder.sort()
+    folder.folders = sorted({*folder.folders})
     return folder
 
 
-def _list_members(archive: str) -> tuple[list[tuple[str, Stamp]], dict[str, str]]:
-    index, files = read_index(archive), []
+def _list_members(archive: str, spread: Spread = map_threads) -> tuple[list[tuple[str, Stamp]], dict[str, str]]:
+    index, files = read_index(archive, spread=spread), []
     problems = {"": index.problem} if index.problem else {}
     for name, size, version, problem in index.list_members():
         if problem:

@@ -89,7 +89,7 @@ class Setup:
         footage = self.request.footage
         with (
             attempts(self.config.storage) as transfers,
-            surveying(self.request.dataset),
+            surveying(self.request.dataset, self._join_running_cluster),
             ExitStack() as self._until_the_end,
         ):
             manifest = transfers.scratch.file(".parquet")

@@ -142,3 +142,11 @@ def test_a_node_takes_the_index_of_an_archive_from_the_head_if_it_is_there(clust
                 return [new, location(f"{tmp_path}/listed.tar!/a").read_bytes()]
 
     assert ray.get(ray.remote(read).remote()) == [b"one", b"one"]
+
+
+def test_an_index_is_taken_from_the_node_that_made_it(cluster: Cluster, tmp_path: Path) -> None:
+    add_node(cluster, 1)
+    (tmp_path / "a.tar").write_bytes(pack_tar({"a": b"one"}))
+    ray.get(ray.remote(lambda: read_index(f"{tmp_path}/a.tar").kind).remote())
+    with patch("tempfile.tempdir", str(tmp_path)), patch("faceloom.storage._archives.index.write_index", None):
+        assert location(f"{tmp_path}/a.tar!/a").read_bytes() == b"one"

@@ -21,6 +21,7 @@ _VIDEO = re.compile(
 )
 _HASH = re.compile(r"[0-9a-fA-F-]+")
 _SAMPLED, _MOST_READ = 64, 1000
+_CLUSTER_FILES = 16_384
 
 
 def has_video_content(path: str) -> bool:
@@ -55,5 +56,6 @@ def _is_first_part(survey: Survey, folder: str, name: str, names: set[str]) -> b
 
 def _choose_videos(survey: Survey, files: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
     paths = {path: file for file in files if survey.stamp(path := "/".join(file))[0] != 0}
-    answers = survey.answers.ask(has_video_content, {path: survey.version(path) for path in paths}, "file")
+    versions = {path: survey.version(path) for path in paths}
+    answers = survey.answers.ask(has_video_content, versions, "file", lambda new: len(new) >= _CLUSTER_FILES)
     return [paths[path] for path, answer in answers if answer is True]

@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import is_audio
@@ -21,6 +22,8 @@ from faceloom.storage.location import is_remote, location
 
 YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
 """``ID``, or as yt-dlp and youtube-dl name a video unless told otherwise: ``TITLE [ID]``, ``TITLE-ID``."""
+_NOT_AS_JOINED = re.compile(r"/\.{0,2}/|:[:/]")
+"""What a path may tidy up or take for a protocol."""
 
 COMPANION = "a companion of macOS beside the file itself (._NAME); it holds no pictures"
 
@@ -50,7 +53,13 @@ class Tree:
 
     def _locate(self, key: str) -> str:
         relative = self.renamed.get(key, key)
-        return f"{str(self.root).rstrip('/')}/{relative}" if "!/" in relative else str(self.root / relative)
+        is_plain = self._above.startswith(("/", "s3://")) and not _NOT_AS_JOINED.search(f"/{relative}/")
+        return self._above + relative if is_plain or "!/" in relative else str(self.root / relative)
+
+    @cached_property
+    def _above(self) -> str:
+        """Joining texts is far quicker than joining paths."""
+        return f"{str(self.root).rstrip('/')}/"
 
 
 def absolute(path: Path) -> Path:

@@ -17,11 +17,12 @@ from typing import Any, NamedTuple
 from faceloom.host import _locks
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage._archives.entries import ArchiveError, Entry
-from faceloom.storage._archives.from_head import copy_from_head
 from faceloom.storage._archives.gzips import Point
 from faceloom.storage._archives.names import split_member
 from faceloom.storage._archives.parts import Parts
 from faceloom.storage._archives.scanning import FORMAT, NESTED, write_index
+from faceloom.storage._archives.scouting import Spread, map_threads
+from faceloom.storage._archives.sharing import announce_index, copy_index
 
 _TRUSTED_S = 5.0
 """For each of its parts, a remote archive counts as unchanged for so long, unless it is listed or a read fails."""
@@ -44,13 +45,13 @@ class Member(NamedTuple):
 class Index:
     """One version of an archive. ``kind`` is zip, tar or tgz; ``problem`` says why some or all members are not listed."""
 
-    def __init__(self, archive: str, parts: Parts) -> None:
+    def __init__(self, archive: str, parts: Parts, spread: Spread = map_threads) -> None:
         self.archive, self.parts = archive, parts
         self.key = _digest([FORMAT, *((str(path), *rest) for path, *rest in parts.files)])
         self._file = find_folder() / self.key
         self.kind: str | None
         self.problem: str | None
-        self.kind, self.problem = next(self._ask("SELECT * FROM archive"))
+        self.kind, self.problem = next(self._ask("SELECT * FROM archive", spread=spread))
 
     def list_members(self, folder: str = "") -> Iterator[Member]:
         """The files at any depth below ``folder``, in the order of their names."""
@@ -89,13 +90,13 @@ class Index:
     def _version(self) -> str:
         return _digest([(file.size, file.version) for file in self.parts.files])
 
-    def _ask(self, query: str, *values: object) -> Iterator[Any]:
+    def _ask(self, query: str, *values: object, spread: Spread = map_threads) -> Iterator[Any]:
         try:
             try:
                 os.utime(self._file)
                 index = self._connect()
             except (FileNotFoundError, sqlite3.OperationalError):  # a takedown may remove it at any moment
-                self._write()
+                self._write(spread)
                 index = self._connect()
             with closing(index):
                 yield from index.execute(query, values)
@@ -108,7 +109,7 @@ class Index:
         """A connection for each question is quick, and safe with threads and forks."""
         return sqlite3.connect(f"{self._file.as_uri()}?mode=ro&immutable=1", uri=True, check_same_thread=False)
 
-    def _write(self) -> None:
+    def _write(self, spread: Spread) -> None:
         self._file = find_folder() / self.key
         _remove_unused(self._file.parent)
         lock, draft = self._file.with_suffix(".lock"), self._file.with_suffix(".draft")
@@ -116,23 +117,24 @@ class Index:
             _locks.lock(held.fileno())
             if not self._file.exists():
                 draft.unlink(missing_ok=True)  # of a process that failed
-                if not copy_from_head(find_folder, self.key, draft):
-                    write_index(self.parts, draft)
+                if not copy_index(find_folder, self.key, draft):
+                    write_index(self.parts, draft, spread)
                 draft.replace(self._file)
+                announce_index(self.key)
             lock.unlink(missing_ok=True)
 
 
-def read_index(archive: str, *, fresh: bool = True) -> Index:
+def read_index(archive: str, *, fresh: bool = True, spread: Spread = map_threads) -> Index:
     """The index of ``archive``, which is a path or a URL; for an archive in parts, of the first part.
 
     Without ``fresh``, remote storage is asked for the version only every few seconds. Raises ``OSError`` if the storage does
-    not deliver the archive. A fault of the archive itself is the index's ``problem``.
+    not deliver the archive. A fault of the archive itself is the index's ``problem``. ``spread`` runs the scouts of a tar.
     """
     until_s, index = _recent.get(archive, (0.0, None))
     if index is None or fresh or time.monotonic() >= until_s:
         parts = Parts.find(archive)
         if index is None or index.parts != parts:
-            index = Index(archive, parts)
+            index = Index(archive, parts, spread)
         if len(_recent) >= _REMEMBERED:
             _recent.clear()
         _recent[archive] = time.monotonic() + _TRUSTED_S * len(parts.files) * parts.are_remote, index

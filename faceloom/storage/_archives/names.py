@@ -71,7 +71,8 @@ def split_member(path: str) -> tuple[str, str] | None:
     """The archive and the name in it, which is empty for ``ARCHIVE!``. None for any other path."""
     for mark in _MARK.finditer(path) if "!" in path else ():
         archive = path[: mark.start()]
-        if is_archive(archive) and not os.path.isdir(f"{archive.removeprefix('file://')}!"):  # noqa: PTH112 - never raises
+        local = f"{archive.removeprefix('file://')}!"
+        if is_archive(archive) and ("://" in local or not os.path.isdir(local)):  # noqa: PTH112 - never raises
             return archive, path[mark.end() :]
     return None
 

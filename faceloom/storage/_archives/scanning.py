@@ -11,6 +11,7 @@ from faceloom.storage._archives.entries import EXPANDS, MOST_MEMBERS, Entry, For
 from faceloom.storage._archives.gzips import Inflater, Point
 from faceloom.storage._archives.names import is_archive, name_part
 from faceloom.storage._archives.parts import Cursor, Parts
+from faceloom.storage._archives.scouting import ScoutedCursor, Spread
 from faceloom.storage._archives.tars import parse_header, scan_tar
 from faceloom.storage._archives.zips import HEADER, SPANNED, scan_zip
 
@@ -46,7 +47,7 @@ _REFUSED = {
 }
 
 
-def write_index(parts: Parts, file: Path) -> None:
+def write_index(parts: Parts, file: Path, spread: Spread) -> None:
     """Write a new index. It records the faults of the archive; errors of the storage are raised."""
     parts.require_ranges()
     with closing(sqlite3.connect(file)) as index, index:
@@ -54,7 +55,7 @@ def write_index(parts: Parts, file: Path) -> None:
         kind = problem = None
         try:
             kind = _find_kind(parts)
-            _scan(parts, kind, index)
+            _scan(parts, kind, index, spread)
         except FormatError as error:
             problem = str(error)
         if kind == "zip" and index.execute(_OVERLAP, [HEADER.size]).fetchone():
@@ -85,13 +86,14 @@ def _find_kind(parts: Parts) -> str:
     raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
 
 
-def _scan(parts: Parts, kind: str, index: sqlite3.Connection) -> None:
+def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) -> None:
     def find(name: str) -> Entry | None:
         row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
         return Entry(*row) if row else None
 
     if kind != "tgz":
-        _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, Cursor(parts), find))
+        cursor = ScoutedCursor(parts, spread) if parts.are_remote else Cursor(parts)
+        _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find))
         return
     stream = Inflater(parts)
     try:
