@@ -4,7 +4,6 @@ Tracks that copies and seams connect are a family. Each family is decided by its
 or has a replaced one.
 """
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
@@ -12,21 +11,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
-from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.inventory import LostFile
 from faceloom.shards._format.leases import writing
-from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.signatures import LOOKS_PER_S
 from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
 from faceloom.shards._matching.choice import decide_samples
-from faceloom.shards._matching.copies import Alignment
-from faceloom.shards._matching.search import Ints, Search, number_sources
+from faceloom.shards._matching.copies import Alignment, Ints
+from faceloom.shards._matching.search import MOST_TASKS, Search
 from faceloom.shards._matching.tracks import join_signatures, parse_tracks
 from faceloom.shards.dataset import DatasetRecord
 
-_IN_TASK, _TASKS = 2048, 64
-"""About so many tracks are decided in a task, and the signatures for so many tasks are in memory at once."""
+_IN_TASK = 2048
+"""A task decides about so many tracks, or more if there would be too many tasks."""
 
 
 def choose_best_copies(root: Path, command: str) -> pa.Table:
@@ -48,33 +45,42 @@ def choose_best_copies(root: Path, command: str) -> pa.Table:
         record = DatasetRecord.load_complete(root)
         if any(each.cause in ("rows", "labels") for each in record.history[-1:]):  # old tracks may count again
             copies = SCHEMA.empty_table()
-        copies = _update(Search(root, record), copies, Replaced(root, record))
+        copies = _update(Search(root, record), copies)
         write_copies(root, copies, record.checksum)
     return copies
 
 
-def _update(search: Search, before: pa.Table, replaced: Replaced) -> pa.Table:
+def _update(search: Search, before: pa.Table) -> pa.Table:
     found = search.find()
     if not len(found.alignments):
         return SCHEMA.empty_table()
     known = found.known if found.base and found.base == base_of(before) else 0
-    family = _find_families(search.tracks, found.alignments)
-    is_open = (np.arange(len(family)) >= known) | replaced.among(search.tracks)
-    changed = np.flatnonzero(np.isin(family, family[is_open]) & (np.bincount(family)[family] > 1))
-    tables = [SCHEMA.empty_table(), *_decide(search, found.alignments, family, changed, replaced)]
+    # Only the sources with an alignment can have families.
+    sources = search.tracks["source"]
+    numbers = np.flatnonzero(pc.is_in(sources, sources.take(found.alignments[:, :2].ravel())))
+    tracks, pairs = search.tracks.take(numbers), numbers.searchsorted(found.alignments[:, :2])
+    family, replaced = _find_families(tracks, pairs), tracks["replaced"].to_numpy()
+    changed = np.isin(family, family[(numbers >= known) | replaced]) & (np.bincount(family)[family] > 1)
+    tables = [SCHEMA.empty_table()]
+    if changed.any():
+        task, size = np.full(len(family), -1), max(_IN_TASK, changed.sum() // MOST_TASKS + 1)
+        task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // size
+        wanted, of_pairs = pa.table({"number": numbers, "replaced": replaced, "task": task}), task[pairs[:, 0]]
+        alignments = {each: found.alignments[of_pairs == each] for each in np.unique(task[changed]).tolist()}
+        tables += search.map_tracks(_decide, wanted.filter(changed), alignments)
     if known:
         tables.append(before.filter(pc.invert(pc.is_in(before["track"], pa.concat_tables(tables)["track"]))))
     return _join(tables)
 
 
-def _find_families(tracks: pa.Table, alignments: Ints) -> Ints:
+def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     """A number for each of ``tracks``. A sample may reach into the next piece of a better source, so that belongs to it."""
-    start_s, clips = tracks["start_s"].to_numpy(), codes(tracks["clip_id"])
+    start_s, clips = tracks["start_s"].to_numpy(), tracks["clip"].to_numpy()
     timed = np.flatnonzero(~np.isnan(start_s))
-    starts = (number_sources(tracks)[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
+    starts = (codes(tracks["source"])[timed] << 32) + np.round(start_s[timed] * LOOKS_PER_S).astype(np.int64)
     ends, order = starts + tracks["looks"].to_numpy()[timed], np.argsort(starts)
     first, stop = starts[order].searchsorted([ends - 1, ends + 2])
-    edges, aligned = [alignments[:, :2]], np.isin(np.arange(len(tracks)), alignments[:, :2])
+    edges, aligned = [pairs], np.isin(np.arange(len(tracks)), pairs)
     for step in range((stop - first).max(initial=0)):
         more = first + step < stop
         a, b = timed[more], timed[order[first[more] + step]]
@@ -84,23 +90,8 @@ def _find_families(tracks: pa.Table, alignments: Ints) -> Ints:
     return np.asarray(scipy.sparse.csgraph.connected_components(graph, directed=False)[1], np.int64)
 
 
-def _decide(search: Search, alignments: Ints, family: Ints, changed: Ints, replaced: Replaced) -> Iterator[pa.Table]:
-    """The rows for the tracks ``changed``, which are whole families."""
-    task = np.full(len(family), -1)
-    task[changed] = np.bincount(family[changed]).cumsum()[family[changed]] // _IN_TASK
-    tasks, of_alignments = np.unique(task[changed]), task[alignments[:, 0]]
-    for start in range(0, len(tasks), _TASKS):
-        some = tasks[start : start + _TASKS]
-        numbers = np.flatnonzero(np.isin(task, some))
-        tracks = search.fetch(numbers).append_column("number", [numbers])
-        tracks = tracks.append_column("replaced", [replaced.among(tracks)])
-        jobs = [(tracks.filter(task[numbers] == each), alignments[of_alignments == each]) for each in some]
-        del tracks
-        yield from map_tasks(_decide_task, jobs, "group")
-
-
-def _decide_task(job: tuple[pa.Table, Ints]) -> pa.Table:
-    tracks, found = job
+def _decide(tracks: pa.Table, found: Ints) -> pa.Table:
+    """The rows for ``tracks``, which are whole families with the alignments ``found``."""
     own = np.column_stack([tracks["number"].to_numpy().searchsorted(found[:, :2]), found[:, 2:]])
     alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist()]
     replaced = set(np.flatnonzero(tracks["replaced"]).tolist())

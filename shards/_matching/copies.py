@@ -5,7 +5,7 @@ common: hashes of a face that agree in one half and nearly so in the other. Such
 Whether two clips then show the same is decided by how the face moves and how its hash changes.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice, product
 from typing import NamedTuple
 
@@ -45,6 +45,7 @@ _LAGS = np.arange(-3, 4)
 """By so many looks, the true offset may differ from that of a meeting."""
 _HALF = np.uint64(32)
 
+Ints = npt.NDArray[np.int64]
 Floats = npt.NDArray[np.float32]
 
 
@@ -68,6 +69,11 @@ class Alignment(NamedTuple):
     def turned(self) -> "Alignment":
         """The same, seen from ``b``."""
         return Alignment(self.b, self.a, self.mirrored, -self.offset)
+
+
+def to_array(alignments: Sequence[Alignment]) -> Ints:
+    """``[N, 4]``."""
+    return np.array(alignments, np.int64).reshape(-1, 4)
 
 
 def find_links(

@@ -1,34 +1,47 @@
-"""Searches a whole dataset for copies. A task compares two stripes of blocks, and no two blocks are compared twice.
+"""Searches a whole dataset for copies. No two blocks are compared twice.
 
 A track's number is its position among the tracks of all blocks, so it stays when blocks are added.
 """
 
-from collections.abc import Iterator, Sequence
+import hashlib
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import numpy as np
-import numpy.typing as npt
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.memos import read_memo, write_memo
-from faceloom.shards._matching.copies import Alignment, find_alignments
-from faceloom.shards._matching.tracks import EXTRACT, SCHEMA, add_rates, join_signatures, list_versions
+from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._matching.copies import Alignment, Ints, find_alignments, to_array
+from faceloom.shards._matching.exchange import Addressed, Parcel, address, receive, remove_parcels, send
+from faceloom.shards._matching.stripes import Stripes
+from faceloom.shards._matching.tracks import (
+    EXTRACT,
+    SCHEMA,
+    SOURCE,
+    add_rates,
+    join_signatures,
+    list_versions,
+    name_sources,
+    number_sources,
+    read_tracks,
+)
 from faceloom.shards.dataset import DatasetRecord
-
-Ints = npt.NDArray[np.int64]
 
 _STRIPE = 20_000
 """A stripe ends with the volume in which it gets so many samples, or at three times as many."""
+MOST_TASKS = 256
+"""Beyond so many, stripes get larger. Each task of a round makes a request for each of the round before."""
 _MEMO, _REVISION = "alignments", 1
 """Raise the revision when the search or the choice gives other results."""
-_SOURCE = ["dataset", "source_key"]
+
+_Work = Callable[[pa.Table, Ints], pa.Table]
 
 
 @dataclass(frozen=True)
@@ -41,7 +54,10 @@ class Found:
 
 
 class Search:
-    """Of the complete dataset ``root``. The caller holds a lease. Everything raises :class:`UserError` for damage."""
+    """Of the complete dataset ``root``. The caller holds a lease. Everything raises :class:`UserError` for damage.
+
+    ``tracks`` has ``part``, ``start_s``, ``looks`` and ``replaced`` of all, and hashes of their ``source`` and ``clip``.
+    """
 
     def __init__(self, root: Path, record: DatasetRecord) -> None:
         self._root, self._checksum, self._versions = root.absolute(), record.checksum, list_versions(root, record)
@@ -51,47 +67,61 @@ class Search:
         self._catalogue.update([EXTRACT], map_tasks)
         self._parts = range(len(self._versions))
         self._whole: pa.Table | None = None
+        catalogue, replaced = self._catalogue, Replaced(root, record)
         if sum(self._samples.values()) < _STRIPE:
-            self.tracks = self._whole = _read(self._catalogue, SCHEMA.names, self._parts)
+            self._whole = read_tracks(catalogue, SCHEMA.names, self._parts)
+            self.tracks = _outline(self._whole, replaced)
         else:
-            read = partial(_read, self._catalogue, ["part", *_SOURCE, "clip_id", "start_s", "looks"])
-            self.tracks = pa.concat_tables(map_tasks(read, list(self._cut(self._parts)), "volume"))
+            columns, stripes = ["part", *SOURCE, "clip_id", "start_s", "looks"], list(self._cut(self._parts))
+            read = map_tasks(
+                lambda parts: _outline(read_tracks(catalogue, columns, parts), replaced), stripes, "stripe"
+            )
+            self.tracks = pa.concat_tables(read)
         self._starts = np.searchsorted(self.tracks["part"].to_numpy(), np.arange(len(self._parts) + 1))
 
     def find(self) -> Found:
         """Compare the new tracks with all. A small dataset is searched as a whole."""
         if self._whole is not None:
             sources = number_sources(self._whole)
-            return Found(_to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else []))
+            return Found(to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else []))
         done, before = self._recall()
         old, new = list(self._cut(self._parts[:done])), list(self._cut(self._parts[done:]))
-        pairs = [(earlier, later) for at, later in enumerate(new) for earlier in (*old, *new[: at + 1])]
-        results = map_tasks(partial(_compare, self._catalogue, self._starts), pairs, "comparison")
+        starts = self._starts[[each.start for each in old + new]]
+        remove_parcels(self._root)
+        results = Stripes(self._root, self._catalogue, old + new, starts, len(old)).find()
         found = np.concatenate([before.alignments, *results])
+        remove_parcels(self._root)
         found = found[np.lexsort((found[:, 1], found[:, 0]))]
         notes = {"blocks": str(len(self._parts)), "key": self._hash(len(self._parts)), "base": self._checksum}
         write_memo(self._root, _MEMO, pa.table(list(found.T), names=list(Alignment._fields)), notes)
         return Found(found, before.known, before.base)
 
-    def fetch(self, numbers: Ints) -> pa.Table:
-        """The whole rows of the tracks with these ascending ``numbers``, after :func:`add_rates`."""
+    def map_tracks(self, work: _Work, wanted: pa.Table, given: Mapping[int, Ints]) -> list[pa.Table]:
+        """Call ``work`` in tasks, each with some whole tracks after :func:`add_rates`, and with what it is ``given``.
+
+        ``wanted`` has the ascending ``number`` of each track, and its ``task``. The tracks get all of its columns.
+        """
+        numbers = wanted["number"].to_numpy()
         if self._whole is not None:
-            return add_rates(self._root, self._whole.take(numbers))
+            dealt = _deal(self._root, self._whole.take(numbers), wanted)
+            return list(map_tasks(lambda job: work(*job), [(rows, given[task]) for task, rows in dealt], "group"))
         jobs = []
         for stripe in self._cut(self._parts):
             ends = self._starts[[stripe.start, stripe.stop]]
-            if len(own := numbers[slice(*numbers.searchsorted(ends))]):
-                jobs.append((stripe, own - ends[0]))
-        return pa.concat_tables(
-            map_tasks(partial(_fetch, self._root, self._catalogue), jobs, "volume")
-        ).combine_chunks()
+            if len(own := np.arange(*numbers.searchsorted(ends))):
+                jobs.append((stripe, numbers[own] - ends[0], wanted.take(own)))
+        parcels = send(self._root, partial(_fetch, self._root, self._catalogue), jobs, "stripe")
+        groups = [(parcels[task], given[task]) for task in sorted(parcels)]
+        results = list(map_tasks(partial(_work_on, self._root, work), groups, "group"))
+        remove_parcels(self._root)
+        return results
 
     def _recall(self) -> tuple[int, Found]:
         """How many blocks an earlier run has searched, if none has changed since, and what it found."""
         memo, notes = read_memo(self._root, _MEMO)
         done = int(notes["blocks"]) if notes.get("blocks", "").isdecimal() else 0
         if notes.get("key") != self._hash(done):
-            return 0, Found(_to_array([]))
+            return 0, Found(to_array([]))
         return done, Found(np.column_stack(memo.columns), int(self._starts[done]), notes.get("base"))
 
     def _hash(self, blocks: int) -> str:
@@ -99,40 +129,35 @@ class Search:
 
     def _cut(self, parts: range) -> Iterator[range]:
         start, samples = parts.start, 0
+        size = max(_STRIPE, sum(self._samples.get(part, 0) for part in parts) / MOST_TASKS)
         for part in parts:
             samples += self._samples.get(part, 0)
-            if part == parts[-1] or samples >= _STRIPE * (3 if (part + 1) % VOLUME_BLOCKS else 1):
+            if part == parts[-1] or samples >= size * (3 if (part + 1) % VOLUME_BLOCKS else 1):
                 yield range(start, part + 1)
                 start, samples = part + 1, 0
 
 
-def number_sources(tracks: pa.Table) -> Ints:
-    """The same number for ``tracks`` of one source, from 0."""
-    return codes(pc.binary_join_element_wise(tracks["dataset"], tracks["source_key"], "/"))
+def _outline(tracks: pa.Table, replaced: Replaced) -> pa.Table:
+    hashes = {"source": _hash_texts(name_sources(tracks)), "clip": _hash_texts(tracks["clip_id"])}
+    same = {name: tracks[name] for name in ("part", "start_s", "looks")}
+    return pa.table({**same, **hashes, "replaced": replaced.among(tracks)})
 
 
-def _read(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
-    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(EXTRACT, parts, columns)]
-    # An older catalogue lacks clear_px.
-    return pa.concat_tables(blocks, promote_options="default").combine_chunks()
+def _hash_texts(texts: pa.ChunkedArray) -> Ints:
+    digests = (hashlib.blake2b(text.encode(), digest_size=8).digest() for text in texts.unique().to_pylist())
+    return np.frombuffer(b"".join(digests), "<i8")[codes(texts)]
 
 
-def _compare(catalogue: Catalogue, starts: Ints, stripes: tuple[range, range]) -> Ints:
-    """The alignments between two stripes, or within one. ``starts`` has the first track of each block."""
-    earlier, later = stripes
-    tracks = _read(catalogue, [*_SOURCE, "looks", "faces", "motion"], sorted({*earlier, *later}))
-    numbers = np.union1d(*(np.arange(starts[each.start], starts[each.stop]) for each in stripes))
-    signatures, sources = join_signatures(tracks), number_sources(tracks)
-    del tracks
-    ours = None if earlier == later else numbers >= starts[later.start]
-    found = _to_array(find_alignments(signatures, sources, ours, pairwise=True))
-    found[:, :2] = numbers[found[:, :2]]
-    return found
+def _fetch(root: Path, catalogue: Catalogue, job: tuple[range, Ints, pa.Table]) -> Addressed:
+    parts, rows, wanted = job
+    return _deal(root, read_tracks(catalogue, SCHEMA.names, parts).take(rows), wanted)
 
 
-def _fetch(root: Path, catalogue: Catalogue, job: tuple[range, Ints]) -> pa.Table:
-    return add_rates(root, _read(catalogue, SCHEMA.names, job[0]).take(job[1]))
+def _deal(root: Path, tracks: pa.Table, wanted: pa.Table) -> Addressed:
+    for name in wanted.column_names:
+        tracks = tracks.append_column(name, wanted[name])
+    return address(add_rates(root, tracks), wanted["task"].to_numpy())
 
 
-def _to_array(alignments: Sequence[Alignment]) -> Ints:
-    return np.array(alignments, np.int64).reshape(-1, 4)
+def _work_on(root: Path, work: _Work, job: tuple[list[Parcel], Ints]) -> pa.Table:
+    return work(pa.concat_tables(receive(root, job[0])).combine_chunks(), job[1])

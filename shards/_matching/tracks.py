@@ -2,7 +2,7 @@
 
 import itertools
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from pathlib import Path
@@ -14,14 +14,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.shards._format.catalogue import Extract
+from faceloom.shards._format.catalogue import Catalogue, Extract
+from faceloom.shards._format.codes import codes
 from faceloom.shards._format.ledger_reading import read_checked
 from faceloom.shards._format.signatures import LOOKS_PER_S, MOTIONS, SIGNATURE_FOLDER, Signatures, read_part
 from faceloom.shards._format.storage import file_sizes, map_parts
 from faceloom.shards._format.tracks import Stretches, track_of
+from faceloom.shards._matching.copies import Ints
 from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
 
+SOURCE = ["dataset", "source_key"]
 _COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "outcome", "stretches"]
 _STATISTICS = ["face_height_px", "source_fps", "sharpness", "picture_clear_px"]
 _SPANS = pa.list_(pa.list_(pa.int32()))
@@ -90,6 +93,23 @@ def _extract(root: Path, part: int, version: str) -> pa.Table:
 
 
 EXTRACT = Extract("tracks", 1, _extract)
+
+
+def read_tracks(catalogue: Catalogue, columns: Sequence[str], parts: Sequence[int]) -> pa.Table:
+    """The rows of ``parts``, from a ``catalogue`` whose record has :func:`list_versions` as its ledger."""
+    blocks = [SCHEMA.empty_table().select(columns), *catalogue.read_blocks(EXTRACT, parts, columns)]
+    # An older catalogue lacks clear_px.
+    return pa.concat_tables(blocks, promote_options="default").combine_chunks()
+
+
+def name_sources(tracks: pa.Table) -> pa.ChunkedArray:
+    """The same text for ``tracks`` of one source."""
+    return pc.binary_join_element_wise(tracks["dataset"], tracks["source_key"], "/")
+
+
+def number_sources(tracks: pa.Table) -> Ints:
+    """The same number for ``tracks`` of one source, from 0."""
+    return codes(name_sources(tracks))
 
 
 def add_rates(root: Path, tracks: pa.Table) -> pa.Table:

@@ -7,7 +7,7 @@ import pytest
 
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.worse_copies import COPIES_NAME, read_copies
-from faceloom.shards._matching import best_copies, search, tracks
+from faceloom.shards._matching import best_copies, exchange, search, stripes, tracks
 from faceloom.shards._people import groups, run
 from faceloom.shards._people.grouping import Links, add_to_people
 from faceloom.shards._people.index import CELL
@@ -35,7 +35,7 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
     expected = read_copies(built(tmp_path / "whole", *FIRST, *LATER))
     monkeypatch.setattr(search, "_STRIPE", 1)
     monkeypatch.setattr(best_copies, "_IN_TASK", 1)
-    monkeypatch.setattr(best_copies, "_TASKS", 2)
+    monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     (catalogue := tmp_path / "set" / "catalogue").mkdir(parents=True)
     before = ((root := built(tmp_path / "set", *FIRST)) / COPIES_NAME).read_bytes()
     assert worse(root).count(("trimmed.mp4", "long.mp4")) == 1
@@ -43,8 +43,10 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
         shutil.rmtree(catalogue)
     elif event == "damaged":
         (catalogue / "alignments.parquet").write_bytes(b"damaged")
-    compared, opened, compare, read_index = set(), set(), search._compare, tracks.read_index
-    monkeypatch.setattr(search, "_compare", lambda *given: compared.update(given[2][1]) or compare(*given))
+    compared, opened, compare, read_index = set(), set(), stripes.Stripes._compare, tracks.read_index
+    monkeypatch.setattr(
+        stripes.Stripes, "_compare", lambda of, job: compared.update(of.parts[job[0]]) or compare(of, job)
+    )
     monkeypatch.setattr(tracks, "read_index", lambda path: opened.add(int(path.name[5:10])) or read_index(path))
     built(root, *FIRST, *LATER)
     if event is None:
@@ -54,6 +56,7 @@ def test_copies_are_the_same_however_they_were_searched(tmp_path, monkeypatch, e
         best_copies.choose_best_copies(root, "build")
     assert read_copies(root).equals(expected)
     assert worse(root).count(("trimmed.mp4", "long.mp4")) == 2
+    assert not list(catalogue.glob("*exchange*"))
 
 
 def test_deleted_signatures_no_longer_count(tmp_path, monkeypatch):
@@ -105,6 +108,7 @@ def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatc
 
 def test_each_remote_block_is_read_once(tmp_path, s3, monkeypatch):
     monkeypatch.setattr(search, "_STRIPE", 1)
+    monkeypatch.setattr(exchange, "_DIRECT_BYTES", 0)
     signed = location(s3.put_folder(built(tmp_path / "signed", *FIRST[:2]), "signed"))
     seen = location(s3.put_folder(embedded.embedded_dataset(tmp_path / "seen", *singles("v", 0, 1)), "seen"))
     for _ in range(2):
