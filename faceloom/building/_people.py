@@ -17,9 +17,8 @@ def sort_people(dataset: Path, command: str, reused: Path | None) -> list[str]:
 
     if reused is not None and len(sides := read_sides(reused)):
         add_sides(dataset, sides, command)  # people inherit their sides with their ids
-    people = read_replaced(dataset).without(
-        find_people(dataset, command, reused).select(["clip_id", "person", "track", "t1_s"])
-    )
+    columns = ["clip_id", "person", "track", "t1_s"]
+    people = read_replaced(dataset).without(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
     found = counted(len(people["person"].unique()), "person", "people", grouped=True)

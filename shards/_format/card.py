@@ -10,6 +10,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from heapq import nsmallest
 from itertools import islice
 from logging import getLogger
@@ -24,6 +25,7 @@ import yaml
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.host._plural import counted as in_words
+from faceloom.shards._format.aside import run_aside
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.inventory import find_bytes, has_file
@@ -47,6 +49,8 @@ ADDRESS_LABEL = "downloaded_from"
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
 _MOST_SOURCES = 100
+_BYTES_PER_SAMPLE = 300
+"""An allowance for joining the samples to their people, and for counting the downloads."""
 _DIFFERENCE = "## The tars differ from what training gets\n"
 
 
@@ -60,9 +64,7 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     record = record or DatasetRecord.load_complete(root)
     try:
         fields = _fields(root, record)
-        description = "\n".join(
-            _description(root, record, read_people(root, ["track", "person"]) if people is None else people)
-        )
+        description = run_aside(partial(_describe, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {root}") from None
     card = f"---\n{_declaration(record, fields, f'{SHARD_FOLDER}/')}---\n\n{description}\n\n"
@@ -125,6 +127,10 @@ def _feature(field: Field) -> dict[str, Any]:
     if len(field.shape) == 1:
         return {"list": field.dtype}
     return {"dtype": {f"array{len(field.shape)}_d": {"shape": list(field.shape), "dtype": field.dtype}}}
+
+
+def _describe(record: DatasetRecord, people: pa.Table | None, root: Path) -> str:
+    return "\n".join(_description(root, record, read_people(root, ["track", "person"]) if people is None else people))
 
 
 def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterator[str]:

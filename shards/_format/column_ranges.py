@@ -1,27 +1,29 @@
-"""Reads some columns of a Parquet file that never changes. From remote storage, only their bytes are fetched."""
+"""Reads some columns of a Parquet file. From remote storage, only their bytes are fetched."""
 
 from collections.abc import Collection, Sequence
 from functools import lru_cache
+from io import BytesIO
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.storage import read_range
+from faceloom.shards._format.storage import read_bytes, read_range
 from faceloom.storage import transfers
 from faceloom.storage.location import is_remote
 
 _TAIL_BYTES = 256 << 10
 _GAP_BYTES = 1 << 20
 """So many bytes take about as long as another request."""
+_WHOLE_BYTES = 32 << 20
 
 
 def read_columns(path: Path, columns: Sequence[str] | None) -> pa.Table:
-    """The ``columns`` that the file has, or all. Raises ``OSError`` or ``pyarrow.ArrowException``."""
+    """The ``columns`` that a file has, or all. It must never change. Raises ``OSError`` or ``pyarrow.ArrowException``."""
     try:
-        source = _fetch(path, columns) if is_remote(path) else path
+        source = _fetch(path, columns, *_fetch_tail(path)) if is_remote(path) else path
         with pq.ParquetFile(source, pre_buffer=False, page_checksum_verification=True) as file:
             return file.read(columns=columns, use_threads=False)
     except FileNotFoundError:
@@ -31,9 +33,20 @@ def read_columns(path: Path, columns: Sequence[str] | None) -> pa.Table:
         raise
 
 
-def _fetch(path: Path, columns: Collection[str] | None) -> pa.BufferReader:
+def fetch_columns(path: Path, columns: Collection[str]) -> BinaryIO:
+    """A remote file that may be replaced at any time. Of a large one, only ``columns`` can be read. Raises ``OSError``."""
+    if str(path).startswith(("http:", "https:")):  # a web server may ignore ranges, or not tell the size
+        return BytesIO(read_bytes(path))
+    while len(head := read_range(path, 0, _WHOLE_BYTES)) == _WHOLE_BYTES:
+        end = _fetch_tail.__wrapped__(path)
+        source: BinaryIO = _fetch(path, columns, *end)
+        if end == _fetch_tail.__wrapped__(path):
+            return source
+    return BytesIO(head)
+
+
+def _fetch(path: Path, columns: Collection[str] | None, size: int, tail: bytes) -> pa.BufferReader:
     """The file, with zeros in place of the other columns. These take no memory."""
-    size, tail = _fetch_tail(path)
     content, known = np.zeros(size, np.uint8).data, size - len(tail)
     content[known:] = tail
     for start, stop in _find_ranges(pq.read_metadata(pa.BufferReader(content)), columns):

@@ -22,7 +22,8 @@ from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
 from faceloom.host import _locks
-from faceloom.shards._format.reading_once import shared
+from faceloom.shards._format.column_ranges import fetch_columns
+from faceloom.shards._format.reading_once import _known, shared
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import read_bytes, read_range
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
@@ -134,12 +135,14 @@ def _locking(root: Path) -> Iterator[None]:
         yield
 
 
-def find_file(root: Path, file: str, repair: str = "", advice: str = "") -> Path | BinaryIO | None:
+def find_file(
+    root: Path, file: str, repair: str = "", advice: str = "", columns: list[str] | None = None
+) -> Path | BinaryIO | None:
     """Like :func:`open_if_there`, but raises :class:`LostFile` if the dataset must have ``file``."""
-    source = open_if_there(root, file)
+    source = open_if_there(root, file, columns)
     if source is None and file in read_inventory(root).files:
         # Another command may have written and listed it just now.
-        source = open_if_there(root, file)
+        source = open_if_there(root, file, columns)
         if source is None:
             raise LostFile.of(root, file, repair, advice)
     return source
@@ -150,11 +153,17 @@ def find_bytes(root: Path, file: str, advice: str = "") -> bytes | None:
     return _content(find_file(root, file, advice=advice))
 
 
-def open_if_there(root: Path, file: str) -> Path | BinaryIO | None:
-    """The :func:`parquet_source` of ``file``; None if there is none. Lists no folder. Raises ``OSError``."""
+def open_if_there(root: Path, file: str, columns: list[str] | None = None) -> Path | BinaryIO | None:
+    """The :func:`parquet_source` of ``file`` or of its ``columns``, if it exists. Lists no folder. Raises ``OSError``."""
     if not is_remote(root):
         return root / file if has_file(root, file) else None
-    return None if (data := _fetch(root, file)) is None else io.BytesIO(data)
+    if columns is None or _known.get() is not None:  # readers that share the file need one request in all
+        return None if (data := _fetch(root, file)) is None else io.BytesIO(data)
+    try:
+        return fetch_columns(root / file, columns)
+    except (FileNotFoundError, PermissionError) as error:
+        _confirm_absence(root, error)
+        return None
 
 
 @shared

@@ -16,7 +16,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.shards._format.reviewed_people import APPLIED, FOLLOWED, FOUND, is_reviewed
-from faceloom.shards._format.storage import write_table
+from faceloom.shards._format.storage import _table_bytes, make_folder, write_atomic
 from faceloom.shards._format.tracks import track_of
 
 PEOPLE_NAME, PEOPLE_REPAIR = "people.parquet", "people"
@@ -47,6 +47,7 @@ COLUMNS = ("person", "person_name")
 """Those that join the ledger."""
 _CHOICE = b"choice"
 """In the metadata after a choice: ``yes``, and the ids of chosen people whom a reviewer has split off."""
+_STREAMED_BYTES = 64 << 20
 
 EMBEDDINGS_TABLE = "embeddings"
 EMBEDDING_COLUMNS = {
@@ -78,7 +79,7 @@ def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
     """The table of the dataset ``root``; empty if it has none. Raises :class:`UserError` if it is lost or damaged."""
     path = root / PEOPLE_NAME
     try:
-        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR)) is None:
+        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR, columns=columns)) is None:
             return SCHEMA.empty_table().select(columns or SCHEMA.names)
         return pq.read_table(source, columns=columns, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
@@ -97,9 +98,22 @@ def lane_names(people: pa.Table) -> pa.Array:
 
 def write_people(root: Path, people: pa.Table, base: str = "") -> None:
     """Write the table. ``base`` is the checksum of the dataset, if a search of it would give this table."""
+    store_people(root, encode_people(people, base), chosen=has_choice(people))
+
+
+def encode_people(people: pa.Table, base: str) -> pa.Buffer:
+    """The file of :func:`write_people`. Unlike bytes, a task returns it without a copy."""
     notes = {key: value for key, value in _notes(people).items() if key in (_CHOICE, APPLIED, FOLLOWED)}
-    write_table(root / PEOPLE_NAME, people.replace_schema_metadata({**notes, b"base": base}))
-    expect_files(root, [PEOPLE_NAME], chosen=has_choice(people))
+    return pa.py_buffer(_table_bytes(people.replace_schema_metadata({**notes, b"base": base})))
+
+
+def store_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> None:
+    """Write the ``encoded`` table. ``chosen`` is its :func:`has_choice`."""
+    make_folder(root)
+    write_atomic(
+        root / PEOPLE_NAME, bytes(encoded) if len(encoded) < _STREAMED_BYTES else lambda file: file.write(encoded)
+    )
+    expect_files(root, [PEOPLE_NAME], chosen=chosen)
 
 
 def has_choice(people: pa.Table) -> bool:

@@ -8,10 +8,11 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
+from faceloom.shards._format.column_ranges import fetch_columns
 from faceloom.shards._format.inventory import find_file, has_file
 from faceloom.shards._format.people import PEOPLE_NAME, PEOPLE_REPAIR, SCHEMA, read_people
 from faceloom.shards._format.reviewed_people import REVIEWED
-from faceloom.shards._format.storage import parquet_source
+from faceloom.storage.location import is_remote
 
 
 def has_people(root: Path) -> bool:
@@ -24,7 +25,7 @@ def people_batches(root: Path, columns: list[str]) -> Iterator[pa.Table]:
     yield SCHEMA.empty_table().select(columns)
     path = root / PEOPLE_NAME
     try:
-        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR)) is None:
+        if (source := find_file(root, PEOPLE_NAME, PEOPLE_REPAIR, columns=columns)) is None:
             return
         with pq.ParquetFile(source, pre_buffer=False, page_checksum_verification=True) as file:
             for batch in file.iter_batches(columns=columns, use_threads=False):
@@ -42,7 +43,8 @@ def lanes_with(root: Path, column: str, values: pa.Array, columns: list[str]) ->
 def reviewed_tracks(root: Path) -> pa.Array:
     """The tracks of the people whom a reviewer has named, merged or split. That overrules the names of the user's list."""
     try:
-        is_reviewed = REVIEWED in pq.read_schema(parquet_source(root / PEOPLE_NAME)).names
+        path = root / PEOPLE_NAME
+        is_reviewed = REVIEWED in pq.read_schema(fetch_columns(path, []) if is_remote(path) else path).names
     except (pa.ArrowException, OSError):  # whoever reads the people reports the damage
         is_reviewed = False
     if not is_reviewed:

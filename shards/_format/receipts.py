@@ -22,7 +22,8 @@ from pydantic import Field
 
 from faceloom.errors import UserError
 from faceloom.shards._format.inventory import expect_files, find_bytes, read_inventory
-from faceloom.shards._format.people import lane_names, read_people
+from faceloom.shards._format.people import lane_names
+from faceloom.shards._format.people_of_samples import people_batches
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.replacing import RECEIPTS_FOLDER as RECEIPTS_FOLDER
 from faceloom.shards._format.storage import file_names, make_folder, write_atomic
@@ -227,7 +228,8 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
 
 def refuse_lanes_put_back(root: Path) -> None:
     """Like :func:`refuse_put_back`, for the lanes in ``people.parquet``. One without samples has no row of its own."""
-    if (taken_down := kept_out(root)).knows("lane") and taken_down.among("lane", lane_names(read_people(root))).any():
+    taken_down, lanes = kept_out(root), people_batches(root, ["dataset", "source_key", "t0_s", "face"])
+    if taken_down.knows("lane") and any(taken_down.among("lane", lane_names(each)).any() for each in lanes):
         raise UserError(f"{root} has faces that were taken down; remove them first: faceloom takedown {root}")
 
 

@@ -52,7 +52,9 @@ def find_doubts(found: Lanes, good: NDArray[np.bool_], groups: Groups, limit: fl
         clear[lane[may_be & (distance <= as_near)]] = False
     if len(found.mixed):
         pairs.append(_strangers(found, groups, people, limit))
-    doubtful = np.unique(np.concatenate(pairs), axis=0)
+    # As numbers, the pairs are sorted many times faster.
+    keys = np.sort(np.concatenate([each[:, 0] * len(own) + each[:, 1] for each in pairs]))
+    doubtful = np.column_stack(np.divmod(keys[np.diff(keys, prepend=-1) > 0], len(own)))
     doubtful = doubtful[own[doubtful[:, 0]] != doubtful[:, 1]]
     sure = good & (from_own <= WELL_WITHIN * limit)
     sure[doubtful[:, 0]] = sure[found.mixed] = clear[found.mixed] = False

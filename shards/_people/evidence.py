@@ -50,8 +50,8 @@ def _find_twins(lanes: Lanes) -> Ints:
     rows, first, pairs = lanes.rows, dict[tuple[object, ...], int](), []
     if REPLACED_IN in rows.column_names:
         revised = rows["source_key"].filter(pc.greater(rows[REPLACED_IN], 0))
-        numbers = np.flatnonzero(pc.is_in(rows["source_key"], revised))
-        places = rows.select(["dataset", "source_key", "lane", "t0_s"]).take(numbers).to_pylist()
+        numbers = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised))
+        places = rows.select(["dataset", "source_key", "lane", "t0_s"]).filter(is_revised).to_pylist()
         for at, place in zip(numbers.tolist(), places, strict=True):
             if (twin := first.setdefault((*place.values(), lanes.embeddings[at].tobytes()), at)) != at:
                 pairs.append((twin, at))

@@ -5,6 +5,7 @@ means, plus the spread of each. So it costs the same for groups of any size.
 """
 
 from functools import partial
+from itertools import islice, product
 
 import numpy as np
 import scipy
@@ -18,6 +19,9 @@ _LARGEST = 64
 """So many of the largest groups are compared with every other, wherever the index puts them."""
 _MANY = 20_000
 """From so many groups on, each tree is a task."""
+_SHARED_FROM, _MOST_SHARES = 250_000, 8
+"""For so many groups, one more task shares the cells of a tree. Each builds the whole tree, so many would gain little."""
+NO_PAIRS = np.zeros((0, 2), np.int64)
 
 
 class Groups:
@@ -79,6 +83,28 @@ class Groups:
         np.bitwise_or.at(self._marks, into[labels], self._marks[groups])
         return np.asarray(into[labels])
 
+    def take(self, groups: Ints, apart: Ints = NO_PAIRS) -> "Groups":
+        """A copy of these ``groups``, numbered by their positions, of which the pairs ``apart[P, 2]`` may not unite."""
+        own = Groups(np.empty((len(groups), 0)), apart, np.full(len(groups), -1))
+        own.means, own.spreads, own.sizes, own._marks = (each.take(groups, 0) for each in self._list_columns())
+        return own
+
+    def list_unions(self) -> "Unions":
+        """What has changed in a copy from :meth:`take`."""
+        own = self.of_lanes()
+        grown = np.flatnonzero(np.bincount(own) > 1)
+        return own, grown, self.take(grown)
+
+    def adopt(self, groups: Ints, unions: "Unions") -> None:
+        """Make the ``unions`` that were made in the copy of ``groups``."""
+        own, grown, now = unions
+        self._parents[groups] = groups[own]
+        for column, values in zip(self._list_columns(), now._list_columns(), strict=True):
+            column[groups[grown]] = values
+
+    def _list_columns(self) -> tuple[np.ndarray, ...]:
+        return self.means, self.spreads, self.sizes, self._marks
+
     def nearest(self, queries: Ints, targets: Ints, count: int, reach: float) -> tuple[Ints, Floats]:
         """For each of ``queries``, the ``count`` nearest other ``targets`` within ``reach``, and their distances.
 
@@ -92,13 +118,18 @@ class Groups:
         seeds = range(0 if few or not len(queries) else _TREES)
         if seeds and len(own := np.flatnonzero(np.bincount(np.append(queries, targets)))) >= _MANY:
             asks, answers = own.searchsorted(queries), own.searchsorted(targets)
-            search = partial(_search_tree, self.means[own], self.spreads[own], asks, answers, count, reach)
-            for at, other, square in map_tasks(search, seeds, "round"):
+            shares = min(_MOST_SHARES, 1 + len(queries) // _SHARED_FROM)
+            search = partial(_search_tree, self.means[own], self.spreads[own], asks, answers, count, reach, shares)
+            for at, other, square in map_tasks(search, list(product(seeds, range(shares))), "round"):
                 best.offer(at, own[other], square)
         else:
             for seed in seeds:
                 best.search(targets, seed)
         return best.found, np.sqrt(best.squares.clip(0))
+
+
+Unions = tuple[Ints, Ints, Groups]
+"""The group that each is now part of, the groups that have grown, and a copy of these."""
 
 
 class _Nearest:
@@ -109,18 +140,22 @@ class _Nearest:
         self.found = np.full((len(queries), count), -1)
         self.squares = np.full(self.found.shape, np.inf, np.float32)
 
-    def search(self, targets: Ints, seed: int) -> None:
-        """Compare within the cells of one tree."""
+    def search(self, targets: Ints, seed: int, share: int = 0, shares: int = 1) -> None:
+        """Compare within the cells of one tree, or within one of so many ``shares`` of them."""
         asks, answers = np.zeros((2, len(self._means)), bool)
         asks[self._queries], answers[targets] = True, True
-        for cell in cells(self._means, np.flatnonzero(asks | answers), seed):
+        for cell in islice(cells(self._means, np.flatnonzero(asks | answers), seed), share, None, shares):
             if asks[cell].any() and answers[cell].any():
                 self.compare(cell[asks[cell]], cell[answers[cell]])
 
     def compare(self, a: Ints, b: Ints) -> None:
         """Compare each of the queries ``a`` with all of ``b``."""
         new = _square(self._means, self._spreads, a, b)
-        rows, columns = np.divmod(np.flatnonzero(new <= self._reach**2), len(b))
+        # Of the nearest, one may be the query, and half of the others may be known. In a crowd, offering all is slow.
+        near, enough = new <= self._reach**2, 2 * self.found.shape[1] + 1
+        if np.count_nonzero(near) > enough * len(a):
+            near &= new <= np.partition(new, enough - 1, axis=1)[:, enough - 1, None]
+        rows, columns = np.divmod(np.flatnonzero(near), len(b))
         self.offer(np.searchsorted(self._queries, a)[rows], b[columns], new[rows, columns])
 
     def offer(self, at: Ints, other: Ints, square: Floats) -> None:
@@ -137,11 +172,18 @@ class _Nearest:
 
 
 def _search_tree(
-    means: Floats, spreads: Floats, queries: Ints, targets: Ints, count: int, reach: float, seed: int
+    means: Floats,
+    spreads: Floats,
+    queries: Ints,
+    targets: Ints,
+    count: int,
+    reach: float,
+    shares: int,
+    job: tuple[int, int],
 ) -> tuple[Ints, Ints, Floats]:
-    """The arguments for :meth:`_Nearest.offer`."""
+    """The arguments for :meth:`_Nearest.offer`. The ``job`` is a seed and a share."""
     best = _Nearest(means, spreads, queries, count, reach)
-    best.search(targets, seed)
+    best.search(targets, *job, shares)
     at, column = np.nonzero(best.found >= 0)
     return at, best.found[at, column], best.squares[at, column]
 

@@ -3,7 +3,7 @@
 Two near points share a cell in only some of the trees. So the search is repeated with other seeds.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,6 +13,8 @@ Floats = NDArray[np.float32]
 
 CELL = 1024
 """The most points in a cell. Up to this number, a search is exact."""
+_IN_TASK = 65_536
+"""A task gets about so many points."""
 _BRANCHES = 64
 _SAMPLE = 16
 """Points per branch, from which the centres are computed."""
@@ -37,6 +39,23 @@ def cells(points: Floats, among: Ints, seed: int) -> Iterator[Ints]:
             waiting += np.array_split(random.permutation(rows), 2)
         else:
             waiting += filter(len, np.split(rows[np.argsort(branch, kind="stable")], sizes.cumsum()[:-1]))
+
+
+def bundle(sets: Iterable[Ints]) -> Iterator[list[Ints]]:
+    """The ``sets`` of several rows, as many at a time as a task should get."""
+    some, rows = [], 0
+    for each in (each for each in sets if len(each) > 1):
+        some.append(each)
+        if (rows := rows + len(each)) >= _IN_TASK:
+            yield some
+            some, rows = [], 0
+    if some:
+        yield some
+
+
+def count_bundles(rows: int) -> int:
+    """The most that :func:`bundle` makes of so many ``rows``."""
+    return -(-rows // _IN_TASK)
 
 
 def _centres(points: Floats, rows: Ints, random: np.random.Generator) -> Floats:

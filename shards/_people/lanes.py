@@ -51,6 +51,8 @@ _STORED = pa.schema([*LANES, ("network", pa.string()), ("embedding", pa.binary()
 """In the catalogue. The last two are the bytes of float16 vectors."""
 _OF_LEDGER = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
 _ASIDE_RULES = ("poster", "mirror")
+_SLICE = 1 << 20
+"""As many rows as Parquet puts into a group, so that slices do not change a file."""
 
 Row = dict[str, Any]
 
@@ -107,7 +109,10 @@ def read_lanes(
     lanes = pa.concat_tables(tables).combine_chunks()
     del tables
     order = pc.sort_indices(lanes["lane_id"]).to_numpy()
-    lanes, places = lanes.take(order), np.argsort(order)
+    keys = pc.dictionary_encode(lanes["source_key"]).combine_chunks().take(order)
+    keys = pa.chunked_array([each.dictionary_decode() for each in slice_rows(keys)])
+    lanes = lanes.drop_columns("source_key").take(order).append_column(LANES.field("source_key"), keys)
+    places = np.argsort(order)
     pa.default_memory_pool().release_unused()
     embeddings, start = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16), 0
     for each in vectors:  # joining them first would take a third copy
@@ -122,6 +127,11 @@ def read_lanes(
         ever = Replaced(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
         rows = rows.append_column(REPLACED_IN, [ever.find_revisions(rows)])
     return Lanes(rows, embeddings, mixed, _decode(lanes["stranger"].drop_null()))
+
+
+def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
+    """``rows`` in at least one slice. An array of Arrow holds only 2 GiB of text, which the lanes of a dataset may exceed."""
+    return [rows[start : start + _SLICE] for start in range(0, max(1, len(rows)), _SLICE)]
 
 
 def _extract(root: Path, part: int, version: str) -> pa.Table:

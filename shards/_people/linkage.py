@@ -4,12 +4,16 @@ Every step builds the index anew, over the groups' means. So a thousand lanes th
 do not hide the next video of their person.
 """
 
+from copy import deepcopy
+from functools import partial
+
 import numpy as np
 import scipy
 
 from faceloom.host._counting import counting
-from faceloom.shards._people.groups import Groups
-from faceloom.shards._people.index import CELL, Ints, cells
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._people.groups import Groups, Unions
+from faceloom.shards._people.index import CELL, Ints, bundle, cells, count_bundles
 
 _STEPS = (0.5, 0.6, 0.7, 0.75, 0.8, 0.84, 0.88, 0.91, 0.94, 0.96, 0.98)
 """Shares of the limit. Near groups must have met before far ones may unite."""
@@ -20,27 +24,62 @@ _LARGEST = 256
 
 def link(groups: Groups, among: Ints, limit: float) -> Ints:
     """Unite those of the groups ``among`` that are at most ``limit`` apart. Returns the groups that remain."""
+    if len(among) < 2:
+        return groups.remaining(among)
     shares = (*_STEPS, *[1.0] * _LAST_TREES)
     for seed, share in enumerate(counting(shares, len(shares), "round") if len(among) > CELL else shares):
-        apart, exact = groups.apart(), len(among) <= CELL
-        for cell in cells(groups.means, among, seed):
-            _link_cell(groups, cell, apart, (share * limit) ** 2)
+        exact = len(among) <= CELL
+        _link_tree(groups, among, seed, (share * limit) ** 2)
         among = groups.remaining(among)
         if exact and share == 1:
             return among
     return _gather(groups, among, limit)
 
 
+def _link_tree(groups: Groups, among: Ints, seed: int, most: float) -> None:
+    """No cell has an effect on another, so tasks give the same result as one process."""
+    apart, tree = groups.apart(), cells(groups.means, among, seed)
+    if (tasks := count_bundles(len(among))) == 1:
+        for cell in tree:
+            _link_cell(groups, cell, apart, most)
+        return
+
+    def make_job(some: list[Ints]) -> tuple[Groups, Ints, list[Ints]]:
+        rows = np.sort(np.concatenate(some))  # in a tie, the order of the numbers decides
+        return groups.take(rows, _find_barred(apart, rows).T), rows, some
+
+    for rows, unions in map_tasks(partial(_link_cells, most), map(make_job, bundle(tree)), None, tasks):
+        groups.adopt(rows, unions)
+
+
+def _link_cells(most: float, job: tuple[Groups, Ints, list[Ints]]) -> tuple[Ints, Unions]:
+    own, rows, some = deepcopy(job)  # Ray's arrays cannot be changed
+    apart = own.apart()
+    for cell in some:
+        _link_cell(own, rows.searchsorted(cell), apart, most)
+    return rows, own.list_unions()
+
+
 def _gather(groups: Groups, among: Ints, limit: float) -> Ints:
     """Let the largest groups meet all that are near them. Their videos may fill many cells, but they are in only one."""
     largest = np.sort(among[np.argsort(-groups.sizes[among], kind="stable")[:_LARGEST]])
-    found, apart = groups.nearest(among, largest, 1, limit)[0][:, 0], groups.apart()
-    near = np.setdiff1d(among[found >= 0], largest)
+    near = np.setdiff1d(among[groups.nearest(among, largest, 1, limit)[0][:, 0] >= 0], largest)
+    rows = np.union1d(largest, near)
+    own, largest = groups.take(rows, _find_barred(groups.apart(), rows).T), rows.searchsorted(largest)
     for start in range(0, max(1, len(near)), CELL):
-        _link_cell(groups, np.union1d(largest, near[start : start + CELL]), apart, limit**2)
+        _link_cell(own, np.union1d(largest, rows.searchsorted(near[start : start + CELL])), own.apart(), limit**2)
         # A group that has gone into another goes on under that one's number.
-        largest, apart = np.unique(groups.of_lanes()[largest]), groups.apart()
+        largest = np.unique(own.of_lanes()[largest])
+    groups.adopt(rows, own.list_unions())
     return groups.remaining(among)
+
+
+def _find_barred(apart: scipy.sparse.csr_array, rows: Ints) -> Ints:
+    """The pairs of positions in the ascending ``rows`` that are ``apart``: ``[2, P]``."""
+    # Not apart[rows][:, rows], whose time grows with the number of all lanes.
+    own, other = apart[rows].nonzero()
+    at = np.searchsorted(rows, other).clip(max=len(rows) - 1)
+    return np.array([own, at])[:, rows[at] == other]
 
 
 def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: float) -> None:
@@ -54,10 +93,7 @@ def _link_cell(groups: Groups, cell: Ints, apart: scipy.sparse.csr_array, most: 
     cell = np.sort(cell[near])
     if len(cell) < 2:
         return
-    # Not apart[cell][:, cell], whose time grows with the number of all lanes.
-    own, other = apart[cell].nonzero()
-    at = np.searchsorted(cell, other).clip(max=len(cell) - 1)
-    barred = np.array([own, at])[:, cell[at] == other]
+    barred = _find_barred(apart, cell)
     while len(cell) > 1:
         squares = groups.squares(cell, cell).clip(0)
         squares[*barred] = 2 * most

@@ -4,18 +4,20 @@ The lanes of a group in one source stay together. Two sources are joined only by
 of :mod:`crowding`. The parts of a group remain each other's doubts, so a takedown finds as much as without this.
 """
 
+from itertools import pairwise
+
 import numpy as np
 import scipy
 
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._people.doubts import WELL_WITHIN, Doubts, measure_from_own
 from faceloom.shards._people.evidence import number_files
 from faceloom.shards._people.grouping import merge_all
-from faceloom.shards._people.groups import Groups
-from faceloom.shards._people.index import CELL, Floats, Ints
+from faceloom.shards._people.groups import NO_PAIRS, Groups
+from faceloom.shards._people.index import CELL, Floats, Ints, bundle, count_bundles
 from faceloom.shards._people.lanes import Lanes
 from faceloom.shards._people.linkage import link
 
-_NO_PAIRS = np.zeros((0, 2), np.int64)
 _SMALL_PX, _OF_SMALL = 76, 0.85
 """Small faces look alike. A source that shows somebody only smaller than this gets this share of the limit."""
 _NAMED = 8
@@ -35,7 +37,7 @@ def part_groups(
     edges = scipy.sparse.coo_array((np.ones(len(pairs), bool), tuple(pairs.T)), (count, count))
     piece = scipy.sparse.csgraph.connected_components(edges, directed=False)[1]
     # The other lanes of a piece come along, but have no say.
-    parts = Groups(lanes.embeddings, _NO_PAIRS, np.full(count, -1))
+    parts = Groups(lanes.embeddings, NO_PAIRS, np.full(count, -1))
     merge_all(parts, clear, piece[clear])
     pieces = parts.remaining(clear)
     pieces = pieces[np.argsort(group[pieces], kind="stable")]
@@ -44,9 +46,11 @@ def part_groups(
     spreads = parts.spreads.copy()
     parts.spreads[pieces] += handicap  # which adds to each squared distance
     joined = np.arange(count)
-    for some in np.split(pieces, np.flatnonzero(np.diff(group[pieces])) + 1):
-        if len(some) > 1:
-            joined[piece[some]] = piece[some[_join(parts, some, float(limits[some[0]]))]]
+    starts = np.flatnonzero(np.diff(group[pieces], prepend=-1, append=-1))
+    bundles = map(np.concatenate, bundle(pieces[start:stop] for start, stop in pairwise(starts.tolist())))
+    jobs = ((parts.take(some), group[some], limits[some], piece[some]) for some in bundles)
+    for own, into in map_tasks(_join_groups, jobs, None, count_bundles(len(pieces))):
+        joined[own] = into
     parts.spreads = spreads
     members = parts.remaining(np.arange(count))
     merge_all(parts, members, joined[piece[members]])
@@ -61,10 +65,17 @@ def _pair_up(group: Ints, label: Ints) -> Ints:
     return np.column_stack([lanes[first[at]], lanes])
 
 
+def _join_groups(job: tuple[Groups, Ints, Floats, Ints]) -> tuple[Ints, Ints]:
+    """Gets N parts, with the ascending group, the limit and the piece of each. Returns the pieces, and whom they join."""
+    parts, group, limits, piece = job
+    sets = np.split(np.arange(len(group)), np.flatnonzero(np.diff(group)) + 1)
+    return piece, piece[np.concatenate([some[_join(parts, some, float(limits[some[0]]))] for some in sets])]
+
+
 def _join(parts: Groups, some: Ints, limit: float) -> Ints:
     """Average linkage of ``some`` parts. For each, the position of the one that stands for its person."""
     if len(some) > CELL:
-        own = Groups(parts.means[some], _NO_PAIRS, np.full(len(some), -1))
+        own = Groups(parts.means[some], NO_PAIRS, np.full(len(some), -1))
         own.spreads[:] = parts.spreads[some]
         link(own, np.arange(len(some)), limit)
         return own.of_lanes()

@@ -1,15 +1,18 @@
 """Brings ``people.parquet`` up to date."""
 
 from collections.abc import Collection, Mapping
+from functools import partial
 from logging import getLogger
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 
 from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.aside import run_aside
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.changed_columns import with_columns
@@ -20,9 +23,11 @@ from faceloom.shards._format.nulls import null_where
 from faceloom.shards._format.people import (
     PEOPLE_NAME,
     SCHEMA,
+    encode_people,
     has_choice,
     is_strict,
     read_people,
+    store_people,
     with_choice,
     write_people,
 )
@@ -36,7 +41,7 @@ from faceloom.shards._people.evidence import evidence, names_of
 from faceloom.shards._people.grouping import add_to_people, sort_into_people
 from faceloom.shards._people.ids import give_ids
 from faceloom.shards._people.index import Ints
-from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes
+from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes, slice_rows
 from faceloom.shards._people.parting import part_groups
 from faceloom.shards._people.reviewing import relinked, reviewed, shows
 from faceloom.shards._people.writing import changing_people
@@ -49,6 +54,17 @@ LIMITS = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 _FLAGS = (REVIEWED, SPLIT_OFF)
 _LEAST_KNOWN, _MOST_NEW = 20_000, 0.25
 """All lanes are sorted anew, unless so many have a person already, and the new ones are at most this share of these."""
+_BYTES_PER_SAMPLE = 1500
+"""What the sorting reserves."""
+
+
+class _Update(NamedTuple):
+    """The new file, some columns of its ``people``, and how it differs from the last."""
+
+    encoded: pa.Buffer
+    people: pa.Table
+    is_first: bool
+    changes_card: bool
 
 
 def limit_of(config: Mapping[str, Any]) -> float:
@@ -57,42 +73,55 @@ def limit_of(config: Mapping[str, Any]) -> float:
     return float(people.get("max_distance") or LIMITS[people.get("model", "dlib")])
 
 
-def find_people(root: Path, command: str = "people", reused: Path | None = None) -> pa.Table:
+def find_people(
+    root: Path, command: str = "people", reused: Path | None = None, columns: list[str] | None = None
+) -> pa.Table:
     """Bring ``people.parquet`` of the complete dataset ``root`` up to date, as ``command``, and return it.
 
     The faces are sorted if the dataset has changed and has ``people.find``; a repacked one keeps what it has got from its
     original. The first grouping inherits the ids of the dataset ``reused``. Then the decisions of reviewers are applied.
-    Raises :class:`UserError` if the dataset is damaged or in use.
+    With ``columns``, the result may lack the others. Raises :class:`UserError` if the dataset is damaged or in use.
     """
     record = DatasetRecord.load_complete(root)
-    people = _read_or_start_over(root, record, command)
+    people = _read_or_start_over(root, record, command, columns)
     if not _is_outdated(people, record) and shows(people, read_decisions(root)):
         return people
     del people
-    with changing_people(root, command):
+    with changing_people(root, command) as lease:
         record = DatasetRecord.load_complete(root)
-        before = _read_or_start_over(root, record, command)
-        people, base = before, base_of(before) or ""
-        if is_outdated := _is_outdated(before, record):
-            Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
-            lanes = read_lanes(root)
-            rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
-            del lanes
-            earlier = _earlier(before)
-            if reused is not None:  # behind its own, which count first
-                earlier = pa.concat_tables([earlier, _earlier(read_people(reused))])
-            people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
-            people = _without_lost(root, record, people)
-        people = reviewed(people, read_decisions(root))
-        if base_of(before) is None and PEOPLE_NAME in (inventory := read_inventory(root)).files:
-            write_people(root, people)  # the card reads it
+        work = partial(_make_update, record, command, reused and reused.absolute(), columns)
+        encoded, people, is_first, changes_card = run_aside(work, root, record, _BYTES_PER_SAMPLE)
+        lease.check()
+        if is_first and PEOPLE_NAME in (inventory := read_inventory(root)).files:
+            write_people(root, pq.read_table(pa.BufferReader(encoded)))  # the card reads it
             if inventory.chosen is not False:
                 who = "nobody" if inventory.chosen else "everybody"
                 logger.warning("%s was lost, so %s is chosen now; give `build` any --person again", PEOPLE_NAME, who)
-        if is_outdated or not people["person"].equals(before["person"]):
-            update_card(root, record, people)  # first, because no run comes back to a table that is up to date
-        write_people(root, people, base)
+        if changes_card:  # first, because no run comes back to a table that is up to date
+            update_card(root, record, people.select(["track", "person"]))
+        store_people(root, encoded, chosen=has_choice(people))
     return people
+
+
+def _make_update(
+    record: DatasetRecord, command: str, reused: Path | None, columns: list[str] | None, root: Path
+) -> _Update:
+    before = _read_or_start_over(root, record, command)
+    people, base = before, base_of(before) or ""
+    if is_outdated := _is_outdated(before, record):
+        Catalogue(root, record).update([LANES_EXTRACT], map_tasks)
+        lanes = read_lanes(root)
+        rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
+        del lanes
+        earlier = _earlier(before)
+        if reused is not None:  # behind its own, which count first
+            earlier = pa.concat_tables([earlier, _earlier(read_people(reused))])
+        people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
+        people = _without_lost(root, record, people)
+    people = reviewed(people, read_decisions(root))
+    narrow = people if columns is None else people.select(sorted({*columns, "track", "person", "chosen"}))
+    changes_card = is_outdated or not people["person"].equals(before["person"])
+    return _Update(encode_people(people, base), narrow, base_of(before) is None, changes_card)
 
 
 def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
@@ -106,10 +135,10 @@ def people_in(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
     return reviewed(_table(lanes.rows, *found, _earlier(before), as_found(before)), read_decisions(root))
 
 
-def _read_or_start_over(root: Path, record: DatasetRecord, command: str) -> pa.Table:
+def _read_or_start_over(root: Path, record: DatasetRecord, command: str, columns: list[str] | None = None) -> pa.Table:
     """If a table with a choice is lost, nobody is chosen in the new one, so that no excluded person returns."""
     try:
-        return read_people(root)
+        return read_people(root, columns)
     except LostFile:
         if command not in ("people", "build"):  # the user may have a backup, which still has the choice
             raise
@@ -149,8 +178,9 @@ def grouped(
     good, links = evidence(lanes, limit)
     known, doubted = np.full(len(good), -1), np.zeros(len(good), bool)
     if before is not None and len(before):
-        was = as_found(before).select(["person", "may_be"]).take(pc.index_in(lanes.rows["lane_id"], before["lane_id"]))
-        known, doubted = codes(was["person"]), pc.list_value_length(was["may_be"]).fill_null(0).to_numpy() > 0
+        found, was = as_found(before), pc.index_in(lanes.rows["lane_id"], before["lane_id"])
+        known = codes(found["person"].take(was))
+        doubted = pc.list_value_length(found["may_be"]).take(was).fill_null(0).to_numpy() > 0
     pa.default_memory_pool().release_unused()  # NumPy cannot use what Arrow has freed
     if (count := np.count_nonzero(known >= 0)) >= _LEAST_KNOWN and len(known) - count <= _MOST_NEW * count:
         # The parts of a group must find each other again, or they would count as a crowd.
@@ -180,23 +210,27 @@ def _table(
         "person": ids.take(person),
         "person_name": names_of(rows),
         "sure": sure,
-        "may_be": pa.ListArray.from_arrays(may_be.offsets, ids.take(may_be.values)),
+        "may_be": pa.chunked_array([_name_doubts(each, ids) for each in slice_rows(may_be)]),
         "chosen": before["chosen"].take(was),
     }
     held = set(earlier["person"].filter(earlier[REVIEWED]).unique().to_pylist())
     if held:
-        found |= _holding(rows["lane_id"], found["person"], found["may_be"], earlier)
+        found |= _holding(rows["lane_id"], found["person"], _whole(found["may_be"]), earlier)
     left = before.filter(np.bincount(was.drop_null().to_numpy(), minlength=len(before)) == 0)
     left = _renamed(left, {name: given[number] for name, number in heirs.items() if name not in held})
-    columns = {
-        name: pa.concat_arrays([_whole(found[name] if name in found else rows[name]), _whole(left[name])])
-        for name in SCHEMA.names
-    }
+    new = pa.table([found[name] if name in found else rows[name] for name in SCHEMA.names], SCHEMA)
+    both = pa.concat_tables([new, pa.table(left.select(SCHEMA.names).columns, SCHEMA)])
+    both = pa.concat_tables(each.combine_chunks() for each in slice_rows(both))
+    columns = dict(zip(SCHEMA.names, both.columns, strict=True))
     columns["person_name"] = _commonest(columns["person"], columns["person_name"])
     # Where somebody was chosen, a new face is not. Elsewhere everybody is.
     everybody = not has_choice(before)
     columns["chosen"] = _commonest(columns["person"], columns["chosen"]).fill_null(everybody)
     return pa.table(columns, SCHEMA).replace_schema_metadata(before.schema.metadata)
+
+
+def _name_doubts(may_be: pa.ListArray, ids: pa.Array) -> pa.ListArray:
+    return pa.ListArray.from_arrays(pc.subtract(may_be.offsets, may_be.offsets[0]), ids.take(may_be.flatten()))
 
 
 def _holding(

@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+import numpy as np
+
 from faceloom.curation.captions._by_build import BY_BUILD, GIVEN, MEASURED, UNANSWERED
 from faceloom.curation.captions.store import FROM_FILE
 from faceloom.host._plural import counted
@@ -23,9 +25,9 @@ _WORDS = {
 def summary_lines(root: Path) -> Iterator[str]:
     """About the samples of the complete dataset ``root`` that are not left out; nothing if there are none."""
     table = SampleTable(root)
-    trigger, sources, different, unanswered = table.sources.captions.trigger, Counter[str](), set[int](), 0
+    trigger, sources, different, unanswered = table.sources.captions.trigger, Counter[str](), [], 0
     for batch in table.batches(COLUMNS):
-        different.update(map(hash, batch["caption"].unique().to_pylist()))
+        different.append(np.fromiter(map(hash, batch["caption"].unique().to_pylist()), np.int64))
         for origin, samples in map(dict.values, batch["caption_from"].value_counts().to_pylist()):
             if origin is None:
                 sources["with the default text"] += samples
@@ -35,8 +37,9 @@ def summary_lines(root: Path) -> Iterator[str]:
                 unanswered += samples * (source != origin)
     if not sources:
         return
+    texts = 1 + int(np.count_nonzero(np.diff(np.sort(np.concatenate(different)))))  # a set would take gigabytes
     line = f"prompts: {', '.join(f'{number:,} {words}' for words, number in sources.most_common())}"
-    line += f"; {counted(len(different), 'different text', grouped=True)}"
+    line += f"; {counted(texts, 'different text', grouped=True)}"
     line += f"; trigger: {trigger}" if trigger else ""
     if unanswered:
         line += f"; the captioner failed at {counted(unanswered, 'sample', grouped=True)} (give it again to retry)"
