@@ -1,17 +1,25 @@
-"""Whether a build with an export survives kills on three nodes that share only an S3 server.
+"""Whether a build with an export survives trouble on three nodes that share only an S3 server.
 
-    python -m bench.three_nodes [--weed BINARY] [--footage DIR] [--for musubi] [--set A.B=C] [--folder DIR]
+    python -m bench.three_nodes [--case NAME] [--outage-s 300] [--weed BINARY] [--footage DIR] [--folder DIR]
 
-The real ``faceloom build --for`` runs twice, from footage on S3 to an output on S3. In the second run, SIGKILL hits a node
-once a block is committed, and the driver once a clip is exported. A new driver, with an empty scratch folder, resumes on the
-two nodes that are left. Exits 1 unless all files but telemetry and audit page have the bytes of the first run.
+The real ``faceloom build --for`` runs from footage on S3 to an output on S3: once undisturbed, and once for each case.
+Exits 1 unless all files but telemetry and audit page have the bytes of the first run.
 
-The server is moto or, with ``--weed``, SeaweedFS. It listens on loopback. Each node and driver has its own scratch folder,
-and a working folder that must stay empty. They are still on one machine, with one installation and its models.
+- ``unattended``: once a block is committed, SIGKILL hits a node, which never returns. After the next block, the server is
+  away for ``--outage-s``. The credentials expire after a further block and again in the export, and each time their file is
+  renewed 30 s later. One driver does it all.
+- ``second-driver``: after a block, the driver and its nodes are cut off. A driver with its own Ray, which takes itself to be
+  on another machine, takes over and finishes. Then the first reaches the server again. It must stop without a write.
+- ``killed``: SIGKILL hits a node after a block, and the driver once a clip is exported. A new driver resumes.
+
+The server is moto or, with ``--weed``, SeaweedFS. It listens on loopback, behind a proxy that makes the trouble.
+Each node and driver has its own scratch folder, and a working folder that must stay empty.
+They are still on one machine, with one installation and its models.
 """
 
 import argparse
 import hashlib
+import http.client
 import json
 import logging
 import os
@@ -20,9 +28,12 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, chdir, contextmanager, suppress
+from contextlib import ExitStack, chdir, closing, contextmanager, suppress
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -31,6 +42,9 @@ if __name__ == "__main__":  # Ray reads these when it is imported
     os.environ.update(RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=secrets.token_hex(32))
 
 import boto3
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
 from ray.cluster_utils import Cluster
 
@@ -42,11 +56,18 @@ from tests import STARTUP
 from tests.clusters import add_node
 from tests.e2e.command import BARE, SMALL_FACES
 from tests.footage import write_clips
-from tests.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, s3_endpoint
+from tests.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, s3_endpoint, write_credentials
 
 _SETTINGS = (*SMALL_FACES, "video.piece_s=4", "run.block_clips=1", "run.face.workers=3", "copies.keep=all")
 _STUCK_S = 3600.0
 _LOOPBACK = "127.0.0.1"
+_KEYS = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
+_TOO_LATE = "a kill came too late; give more --footage"
+_EXPIRED_S = 30.0
+_ELSEWHERE = (
+    "from faceloom.host import _processes; _processes.identify_machine = lambda: 'elsewhere'; "
+    "from faceloom.cli import main; main()"
+)
 
 
 @contextmanager
@@ -89,6 +110,72 @@ def _own_folders(folder: Path) -> Iterator[None]:
         yield
 
 
+class Proxy(ThreadingHTTPServer):
+    """Passes requests on to the server at ``behind``, if they have its present ``key`` and it is not ``away``."""
+
+    request_queue_size = 128
+
+    def __init__(self, behind: str, credentials: Path) -> None:
+        super().__init__((_LOOPBACK, 0), _Forwarder)
+        self.behind, self._credentials, self.away = behind, credentials, False
+        self.writes: list[str] = []
+        self.refused = 0
+        self.expire()
+        self.renew()
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def expire(self) -> None:
+        """End the session of all clients."""
+        self.key = secrets.token_hex(10).upper()
+
+    def renew(self) -> None:
+        """Put the key of the new session into their file."""
+        write_credentials(self._credentials, self.key)
+
+
+class _Forwarder(BaseHTTPRequestHandler):
+    server: Proxy
+    protocol_version = "HTTP/1.1"
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):  # a client was killed
+            super().handle()
+
+    def _forward(self) -> None:
+        body = self.rfile.read(size := int(self.headers.get("Content-Length", 0)))
+        if self.server.away or len(body) < size:
+            self.server.refused += 1
+            self.close_connection = True
+        elif f"Credential={self.server.key}/" not in self.headers.get("Authorization", ""):
+            self.server.refused += 1
+            told = b"<Error><Code>ExpiredToken</Code><Message>The provided token has expired.</Message></Error>"
+            self._answer(400, {}, b"" if self.command == "HEAD" else told)
+        else:
+            if self.command not in ("GET", "HEAD"):
+                self.server.writes.append(f"{self.command} {self.path}")
+            with closing(http.client.HTTPConnection(self.server.behind.removeprefix("http://"))) as connection:
+                connection.request(self.command, self.path, body, self._sign(body))
+                answer = connection.getresponse()
+                self._answer(answer.status, dict(answer.getheaders()), answer.read())
+
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _forward  # noqa: N815
+
+    def _sign(self, body: bytes) -> dict[str, str]:
+        """The server knows only one key."""
+        headers = {name: value for name, value in self.headers.items() if name.lower() not in ("expect", "host")}
+        request = AWSRequest(self.command, self.server.behind + self.path, headers, body)
+        S3SigV4Auth(Credentials(ACCESS_KEY, SECRET_KEY), "s3", "us-east-1").add_auth(request)
+        return dict(request.headers)
+
+    def _answer(self, status: int, headers: dict[str, str], body: bytes) -> None:
+        self.send_response_only(status)
+        for name, value in ({"content-length": str(len(body))} | {k.lower(): v for k, v in headers.items()}).items():
+            if name != "transfer-encoding":
+                self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+
 class Bucket:
     """The bucket on the server at ``url``, seen through boto3."""
 
@@ -129,51 +216,145 @@ def choose_footage(given: Path | None, folder: Path) -> dict[str, Path]:
     return {"a.mp4": man, "b.mp4": bring_to_node({_TWO_MEN: "bench.three_nodes"})[_TWO_MEN], "c.mp4": man}
 
 
-def compare(bucket: Bucket, cluster: Cluster, folder: Path, options: Sequence[str]) -> list[str]:
-    """Run both builds. Returns the faults."""
+@dataclass
+class Builds:
+    """The cases. Each builds into the folder ``out`` of the bucket, and returns its faults."""
+
+    bucket: Bucket
+    proxy: Proxy
+    cluster: Cluster
+    folder: Path
+    options: Sequence[str]
+    outage_s: float
+
+    def build(self, out: str) -> dict[str, str]:
+        """Run a driver to its end, and return the hashes."""
+        with self._drive(out, out) as wait:
+            wait()
+        return self.bucket.tree(out)
+
+    def leave_alone(self, out: str) -> list[str]:
+        """The case ``unattended``."""
+        with self._drive(out, out) as wait:
+            self._kill_node(out, wait)
+            self._pass_block(out, wait)
+            self.proxy.away = True
+            self._hold(out, "the server was away", self.outage_s, wait)
+            self.proxy.away = False
+            self._pass_block(out, wait)
+            for until in (lambda: True, lambda: self.bucket.names(f"{out}/export/", ".mp4")):
+                wait(until)
+                self.proxy.expire()
+                self._hold(out, "the credentials were expired", _EXPIRED_S, wait)
+                self.proxy.renew()
+            wait()
+        said = self._read_log(out)
+        return [
+            f"the driver never said {words!r}"
+            for words in ("waiting for the storage", "renew the credentials")
+            if words not in said
+        ]
+
+    def take_over(self, out: str) -> list[str]:
+        """The case ``second-driver``."""
+        direct = {"AWS_ENDPOINT_URL": self.proxy.behind, **_KEYS}
+        with self._drive(out, out) as wait:
+            self._pass_block(out, wait)
+            self.proxy.away = True
+            print(f"cut a driver off {self._describe(out)}")
+            with patch.dict(os.environ, direct), self._drive("elsewhere", out, elsewhere=True) as wait_for_second:
+                wait_for_second()
+            wait(lambda: True)
+            self.proxy.writes.clear()
+            self.proxy.away = False
+            wait(code=2)
+        faults = [f"the first driver sent {line}" for line in self.proxy.writes]
+        return faults + ["the first driver did not say why it stopped"] * ("taken over" not in self._read_log(out))
+
+    def kill(self, out: str) -> list[str]:
+        """The case ``killed``."""
+        with self._drive("doomed", out) as wait:
+            self._kill_node(out, wait)
+            wait(lambda: self.bucket.names(f"{out}/export/", ".mp4"))
+        print(f"killed the driver {self._describe(out)}")
+        is_late = json.loads(self.bucket.get(f"{out}/export/export.json"))["complete"]
+        self.build(out)
+        return [_TOO_LATE] if is_late else []
 
     @contextmanager
-    def drive(name: str, out: str) -> Iterator[Callable[..., None]]:
-        places = f"s3://{BUCKET}/videos", "--out", f"s3://{BUCKET}/{out}", "--address", cluster.address
-        command, log = [sys.executable, "-P", "-m", "faceloom", "build", *places, *options], folder / f"{name}.log"
+    def _drive(self, name: str, out: str, *, elsewhere: bool = False) -> Iterator[Callable[..., None]]:
+        program = ("-c", _ELSEWHERE) if elsewhere else ("-m", "faceloom")
+        places = f"s3://{BUCKET}/videos", "--out", f"s3://{BUCKET}/{out}"
+        where = ("--set", "run.face.workers=1") if elsewhere else ("--address", self.cluster.address)
+        command = [sys.executable, "-P", *program, "build", *places, *self.options, *where]
 
-        def wait(until: Callable[[], object] | None = None) -> None:
+        def wait(until: Callable[[], object] | None = None, code: int = 0) -> None:
             """By default, for the driver's end."""
             end = time.monotonic() + _STUCK_S
             while driver.poll() is None and time.monotonic() < end:
                 if until is not None and until():
                     return
                 time.sleep(0.25)
-            if until is not None or driver.returncode != 0:
-                raise SystemExit(f"the {name} driver is stuck, or has ended too soon:\n{log.read_text()[-2000:]}")
+            if until is not None or driver.returncode != code:
+                raise SystemExit(f"the driver {name} is stuck, or has ended too soon:\n{self._read_log(name)[-2000:]}")
 
-        with _own_folders(folder / name), _running(command, Path.cwd(), log) as driver:
+        with _own_folders(self.folder / name), _running(command, Path.cwd(), self.folder / f"{name}.log") as driver:
             yield wait
 
-    with drive("first", "undisturbed") as wait:
-        wait()
-    blocks, clips = (
-        len(bucket.names(*each)) for each in (("undisturbed/dataset/ledger/",), ("undisturbed/export/", ".mp4"))
-    )
-    with drive("killed", "disturbed") as wait:
-        wait(lambda: bucket.names("disturbed/dataset/ledger/"))
-        cluster.remove_node(next(iter(cluster.worker_nodes)), allow_graceful=False)
-        print(f"killed a node after {(done := len(bucket.names('disturbed/dataset/ledger/')))} of {blocks} blocks")
-        wait(lambda: bucket.names("disturbed/export/", ".mp4"))
-    print(f"killed the driver after {len(bucket.names('disturbed/export/', '.mp4'))} of {clips} exported videos")
-    late = done == blocks or json.loads(bucket.get("disturbed/export/export.json"))["complete"]
-    with drive("resuming", "disturbed") as wait:
-        wait()
-    wanted, found = bucket.tree("undisturbed"), bucket.tree("disturbed")
-    print(f"compared {len(wanted)} files")
-    faults = [f"{name} differs" for name in sorted({*wanted, *found}) if wanted.get(name) != found.get(name)]
-    faults += [f"{path} was written locally" for path in folder.glob("*/work/*")]
-    return faults + ["a kill came too late; give more --footage"] * late
+    def add_nodes(self) -> None:
+        """Make them three."""
+        while len(self.cluster.list_all_nodes()) < 3:
+            with _own_folders(self.folder / f"node-{secrets.token_hex(4)}"):
+                add_node(self.cluster, 1, **({} if self.cluster.head_node else {"_system_config": _HEALTH}))
+
+    def _kill_node(self, out: str, wait: Callable[..., None]) -> None:
+        self._pass_block(out, wait)
+        self.cluster.remove_node(next(iter(self.cluster.worker_nodes)), allow_graceful=False)
+        print(f"killed a node {self._describe(out)}")
+        if self._count(out)[0] == self._count("undisturbed")[0]:
+            raise SystemExit(_TOO_LATE)
+
+    def _pass_block(self, out: str, wait: Callable[..., None]) -> None:
+        wanted = min(self._count(out)[0] + 1, self._count("undisturbed")[0])
+        wait(lambda: len(self.bucket.names(f"{out}/dataset/ledger/")) >= wanted)
+
+    def _hold(self, out: str, what: str, seconds: float, wait: Callable[..., None]) -> None:
+        end, self.proxy.refused = time.monotonic() + seconds, 0
+        wait(lambda: time.monotonic() > end)
+        print(f"{what} for {seconds:g} s {self._describe(out)}; {self.proxy.refused} requests failed")
+
+    def _count(self, out: str) -> tuple[int, int]:
+        return len(self.bucket.names(f"{out}/dataset/ledger/")), len(self.bucket.names(f"{out}/export/", ".mp4"))
+
+    def _describe(self, out: str) -> str:
+        done, whole = self._count(out), self._count("undisturbed")
+        return f"after {done[0]} of {whole[0]} blocks and {done[1]} of {whole[1]} exported videos"
+
+    def _read_log(self, name: str) -> str:
+        return (self.folder / f"{name}.log").read_text()
+
+
+_CASES = {"unattended": Builds.leave_alone, "second-driver": Builds.take_over, "killed": Builds.kill}
+
+
+def compare(builds: Builds, cases: Sequence[str]) -> list[str]:
+    """Run the undisturbed build and the ``cases``. Returns the faults."""
+    builds.add_nodes()
+    wanted, faults = builds.build("undisturbed"), list[str]()
+    for case in cases:
+        builds.add_nodes()
+        met, found = _CASES[case](builds, case), builds.bucket.tree(case)
+        met += [f"{name} differs" for name in sorted({*wanted, *found}) if wanted.get(name) != found.get(name)]
+        print(f"{case}: compared {len(wanted)} files; {'; '.join(met) or 'identical'}")
+        faults += met
+    return faults + [f"{path} was written locally" for path in builds.folder.glob("*/work/*")]
 
 
 def main() -> None:
-    """Print what was killed when, and the faults."""
+    """Print what happened when, and the faults."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--case", action="append", choices=list(_CASES), help="default: all")
+    parser.add_argument("--outage-s", type=float, default=300.0, help="how long the server is away")
     parser.add_argument("--weed", type=Path, metavar="BINARY", help="SeaweedFS, in place of moto")
     parser.add_argument("--footage", type=Path, metavar="DIR", help="default: three short videos")
     parser.add_argument("--for", dest="trainer", default="musubi")
@@ -186,7 +367,7 @@ def main() -> None:
     logging.getLogger("ray").setLevel(logging.ERROR)
     for name in [name for name in os.environ if name.startswith(("AWS_", "FSSPEC_"))]:
         del os.environ[name]  # none may lead to a real account
-    os.environ.update(AWS_ACCESS_KEY_ID=ACCESS_KEY, AWS_SECRET_ACCESS_KEY=SECRET_KEY, AWS_DEFAULT_REGION="us-east-1")
+    os.environ.update(_KEYS, AWS_CONFIG_FILE=os.devnull, AWS_DEFAULT_REGION="us-east-1")
     os.environ.update(AWS_EC2_METADATA_DISABLED="true")
     os.environ.update(RAY_worker_niceness="0")  # on a busy machine, workers would get next to no time
     os.environ["PYTHONPATH"] = f"{Path(faceloom.__file__).parents[1]}{os.pathsep}{STARTUP}"
@@ -200,15 +381,17 @@ def main() -> None:
             if args.weed
             else stack.enter_context(s3_endpoint()).url
         )
-        os.environ["AWS_ENDPOINT_URL"] = url
         bucket, cluster = Bucket(url), Cluster()
         stack.callback(cluster.shutdown)
         for name, path in choose_footage(args.footage, folder).items():
             bucket.put(path, f"videos/{name}")
-        for node in range(3):
-            with _own_folders(folder / f"node-{node}"):
-                add_node(cluster, 1, **({} if node else {"_system_config": _HEALTH}))
-        faults = compare(bucket, cluster, folder, options)
+        proxy = stack.enter_context(Proxy(url, credentials := folder / "credentials"))
+        stack.callback(proxy.shutdown)
+        for name in _KEYS:
+            del os.environ[name]
+        os.environ["AWS_ENDPOINT_URL"] = f"http://{_LOOPBACK}:{proxy.server_port}"
+        os.environ["AWS_SHARED_CREDENTIALS_FILE"] = str(credentials)
+        faults = compare(Builds(bucket, proxy, cluster, folder, options, args.outage_s), args.case or list(_CASES))
     print(f"{machine()}; {'SeaweedFS' if args.weed else 'moto'}: {'; '.join(faults) or 'identical'}")
     sys.exit(bool(faults))
 

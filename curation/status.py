@@ -1,5 +1,6 @@
 """The state of a dataset's run, read from its files alone: from any terminal, during the run and after it."""
 
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -18,7 +19,7 @@ from faceloom.runtime.lease_file import Sighting, lease_path, sighting
 from faceloom.runtime.progress import describe, duration, read_state
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.finding import find_dataset
+from faceloom.shards._format.finding import DATASET_FOLDER, find_dataset
 from faceloom.shards._format.photos import PHOTO, READ_FOR_STILLS, are_photos
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards.dataset import DatasetRecord
@@ -30,7 +31,7 @@ _LAST_CHANGES = 5
 
 @dataclass(frozen=True)
 class Status:
-    """What is committed, and which drivers hold a lease on the dataset or on a part of it, such as a layer."""
+    """What is committed, and which drivers hold a lease on the dataset, on a part of it, or on its build's export."""
 
     dataset: Path
     record: DatasetRecord
@@ -142,6 +143,9 @@ def status_of(dataset: AnyPath) -> Status:
     record = DatasetRecord.load(dataset).in_work(dataset)
     leases = [lease_path(dataset), *sorted(dataset.glob(lease_path(dataset, "*").name))]
     drivers = tuple(found for path in leases if (found := sighting(path)) is not None)
+    with suppress(OSError):  # a key may open only the dataset
+        if dataset.name == DATASET_FOLDER and (exporter := sighting(lease_path(dataset.parent / "export"))):
+            drivers += (exporter,)
     clip_table, survey, tables, photos = ClipTable(dataset), SourceSurvey(), [], []
     for batch in clip_table.batches([*_COUNTED, *KEYS, "path"]):
         survey.add(batch)

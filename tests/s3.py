@@ -153,6 +153,24 @@ def needs_key(request: Request, start: StartResponse) -> list[bytes] | None:
     return error("403 Forbidden", "InvalidAccessKeyId")(request, start)
 
 
+def expired(key: str) -> Fault:
+    """Refuse whoever signs with this access key, as S3 does once its session has ended."""
+
+    def answer(request: Request, start: StartResponse) -> list[bytes] | None:
+        is_old = f"Credential={key}/" in request.environ.get("HTTP_AUTHORIZATION", "")
+        return error("400 Bad Request", "ExpiredToken")(request, start) if is_old else None
+
+    return answer
+
+
+def write_credentials(file: Path, key: str) -> None:
+    """Replace a file for ``AWS_SHARED_CREDENTIALS_FILE``."""
+    (new := file.with_suffix(".new")).write_text(
+        f"[default]\naws_access_key_id={key}\naws_secret_access_key={SECRET_KEY}\n"
+    )
+    new.replace(file)
+
+
 class _Quiet(WSGIRequestHandler):
     def log(self, type: str, message: str, *args: Any) -> None:  # noqa: A002
         """Nothing: the lines are recorded."""

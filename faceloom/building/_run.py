@@ -23,6 +23,8 @@ from faceloom.building._update import take_steps
 from faceloom.host._counting import showing_counts
 from faceloom.shards._format.catalogue import may_have_catalogue
 from faceloom.shards._format.decisions import read_decisions
+from faceloom.storage._runs import driving
+from faceloom.storage.transfers import attempts
 
 if TYPE_CHECKING:
     from faceloom.curation.budget import Budget
@@ -44,6 +46,11 @@ class Build:
 
     def run(self) -> BuildResult:
         """Do all that is not done yet, and print the summary."""
+        storage = self._setup.config.storage
+        with driving(storage.wait_s), attempts(storage):
+            return self._take_steps()
+
+    def _take_steps(self) -> BuildResult:
         setup, request, console = self._setup, self._setup.request, self._setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup))
         check_contents(request.dataset, cuts_stills=request.stills is not None)

@@ -1,5 +1,6 @@
 """``faceloom curate`` and ``faceloom encode``: the Ray runs that make a dataset."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Annotated
 
@@ -79,6 +80,7 @@ def curate(
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._contents.clips import ClipTable
     from faceloom.shards._repairing.damage import find_damaged
+    from faceloom.storage._runs import driving
     from faceloom.weights.node_models import bring_to_node
 
     if not plan:
@@ -86,7 +88,7 @@ def curate(
     console = text_console(stderr=plan and as_json)
     chosen = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
     settings = with_measures(config.load(CurationConfig, source, chosen), measures or ())
-    with attempts(settings.storage):
+    with attempts(settings.storage), nullcontext() if plan else driving(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
         if not plan and (damaged := find_damaged(out, thorough=repair)):

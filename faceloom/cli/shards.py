@@ -301,6 +301,7 @@ def shards_export(
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._format.finding import find_dataset
     from faceloom.shards._selecting.selection import selection_of
+    from faceloom.storage._runs import driving
     from faceloom.storage.transfers import attempts
 
     selection = selection_of(max_per_person, max_per_source, take, seed)
@@ -309,7 +310,8 @@ def shards_export(
         paired = " or ".join(name for name, target in TARGETS.items() if target.paired)
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
-    with attempts(load(ExportSettings, None, overrides or ()).storage):
+    storage = load(ExportSettings, None, overrides or ()).storage
+    with attempts(storage), driving(storage.wait_s):
         plan = prepare(
             find_dataset(dataset),
             out,

@@ -4,17 +4,17 @@ The file names its driver. The driver rewrites it every few seconds, together wi
 status`` can read it from anywhere. A new driver that finds another driver's file first looks for that process. If it ran on
 this machine and has ended, the lease is free. Otherwise, the new driver watches the file. If the file changes, the lease is
 held; if it stays the same for a minute, the new driver takes over. The clocks of two machines are never compared. A driver
-that was suspended and lost its lease meanwhile stops before it commits anything more.
+that was suspended or cut off, and lost its lease meanwhile, stops before it writes anything more.
 
 Where folders can be locked (on a local disk), taking over is atomic. Elsewhere (NFS, object stores), the new driver writes
 the file, waits and reads it back. If two drivers take over at once, the last one to write has the lease. If a write takes
-longer than that wait, both may continue until the next renewal. S3 rules this out for a lease that nobody holds, but
-not for that of a dead driver.
+longer than that wait, both may continue until the next renewal. S3 rules this out with conditional writes.
 """
 
+import math
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from logging import getLogger
@@ -26,6 +26,8 @@ from faceloom.host._waiting import list_waiting
 from faceloom.runtime.lease_file import (
     RENEW_S,
     Holder,
+    _read_version,
+    _replace,
     clock,
     create,
     exclusively,
@@ -36,7 +38,11 @@ from faceloom.runtime.lease_file import (
     token_of,
     write,
 )
-from faceloom.storage.location import AnyPath, location
+from faceloom.storage._guard import unguarded
+from faceloom.storage._runs import Claim, find_driver
+from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.storage_errors import _is_trouble, is_refused, reason, remedy
+from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.lease")
 
@@ -47,9 +53,11 @@ _held: list["Lease"] = []
 
 
 def _check_held() -> None:
-    """Call :meth:`Lease.check` for every lease that this process holds."""
+    """Call :meth:`Lease.check` for every lease that this process holds, or that its run has lost."""
     for lease in _held.copy():
         lease.check()
+    if driver := find_driver():
+        driver.check_leases()
 
 
 class Lease:
@@ -65,20 +73,28 @@ class Lease:
         self._expiry_s = expiry_s
         self._state: Mapping[str, Any] = {}
         self._me: Holder | None = None
-        self._taken_over_by: Holder | None = None
+        self._taken_over_by: Holder | str | None = None
+        self._has_failed = self._is_released = False
         self._renewed = 0.0
         self._renewing = threading.Lock()
         self._ended = threading.Event()
 
     def __enter__(self) -> "Lease":
         me = Holder.this_process(self._doing)
+        if driver := find_driver():
+            driver.check_leases()
         try:
-            self._take(me)
+            # After an outage, the watch begins anew, because the holder could not renew either.
+            current()._repeat(f"writing {self.path}", lambda: self._take(me), only_in_run=True)
         except UserError:
             raise
         except Exception as error:  # every fsspec backend has exceptions of its own
-            raise UserError(f"cannot write {self.path}: {error}; free some space or fix the permissions") from None
-        self._me, self._renewed = me, clock()
+            told = f"{error}; free some space or fix the permissions"
+            if is_remote(self.path):
+                told = f"{reason(error)}; {remedy(error)}"
+            raise UserError(f"cannot write {self.path}: {told}") from None
+        self._me = me
+        self._claim()
         _held.append(self)
         threading.Thread(target=self._renew_on, name="lease", daemon=True).start()
         return self
@@ -88,11 +104,11 @@ class Lease:
     ) -> None:
         self._ended.set()
         _held.remove(self)
-        assert self._me is not None
         try:
-            with self._no_renewal(), exclusively(self.path):
-                if token_of(read(self.path)) == self._me.token:
-                    remove(self.path)
+            if _error is None:  # the next step of the run may need this lease again
+                self._wait_for(self._release)
+            else:
+                self._release()
         except Exception as error:  # every fsspec backend has exceptions of its own
             logger.warning(
                 "could not remove %s (%s); a run on another machine will first wait for it to expire", self.path, error
@@ -103,11 +119,13 @@ class Lease:
         self._state = state
 
     def check(self) -> None:
-        """Raise :class:`UserError` unless this driver still holds the lease. Costs nothing while renewals succeed."""
-        if self._taken_over_by is None and clock() - self._renewed > self._expiry_s / 2:
-            # This process was suspended, or the storage is unreachable. Another driver may take this one for dead.
+        """Raise :class:`UserError` unless this driver still holds the lease. Costs nothing while renewals succeed.
+
+        In a run, this waits out an outage.
+        """
+        if self._is_in_doubt():
             try:
-                self._renew()
+                self._wait_for(self._confirm)
             except Exception as error:  # every fsspec backend has exceptions of its own
                 raise UserError(
                     f"cannot renew {self.path} ({error}), so another driver may take over; fix this, then run the same "
@@ -119,20 +137,54 @@ class Lease:
                 "the run continues there: see faceloom status"
             )
 
+    def _is_in_doubt(self) -> bool:
+        """Whether this process was suspended or cut off, so that another driver may take it for dead."""
+        can_wait = self._has_failed and is_remote(self.path) and find_driver() is not None
+        return self._taken_over_by is None and (can_wait or clock() - self._renewed > self._expiry_s / 2)
+
+    def _wait_for(self, step: Callable[[], None]) -> None:
+        driver = find_driver() if is_remote(self.path) else None
+        while True:
+            try:
+                step()
+                break
+            except Exception as error:
+                # A key may be allowed to write the file, but not to delete it.
+                if not driver or not (_is_trouble(error) or (is_refused(error) and self._has_failed)):
+                    raise
+                driver.pause("lease", f"renewing {self.path}", error)
+        if driver:
+            driver.go_on("lease")
+
+    def _claim(self) -> None:
+        assert self._me is not None
+        if is_remote(self.path) and (driver := find_driver()):
+            renewed_at = 0.0 if self._has_failed or self._taken_over_by else self._me.renewed_at
+            path: Any = self.path
+            driver.claims[str(path)] = Claim(
+                getattr(path.fs, "storage", ""), path.path, self._me.token, renewed_at, self.check
+            )
+
+    @unguarded()
     def _take(self, me: Holder) -> None:
         watched: bytes | None = None
         begun = 0.0
         while True:
             with exclusively(self.path) as locked:
+                self._renewed = clock()
+                version = _read_version(self.path) if watched and clock() - begun >= self._expiry_s else None
                 found = read(self.path)
                 holder = parse(found)
+                is_mine = holder is not None and holder.token == me.token  # the answer to a write was lost
                 expired = found is not None and found == watched and clock() - begun >= self._expiry_s
-                free = found is None or expired or (holder is not None and holder.alive is False)
+                free = found is None or is_mine or expired or (holder is not None and holder.alive is False)
                 if found is None:
                     create(self.path, me)
+                elif is_mine:
+                    self._renewed = -math.inf
                 elif free:
                     logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
-                    write(self.path, me)
+                    self._write(me, version, found)
                     if holder is not None:
                         remove_leftover(self.path, holder)
             if free:
@@ -162,10 +214,14 @@ class Lease:
 
     def _renew_on(self) -> None:
         while not self._ended.wait(self._renew_s) and self._taken_over_by is None:
+            had_failed = self._has_failed
             try:
-                self._renew()
+                with self._no_renewal():
+                    if not self._ended.is_set():
+                        self._renew()
             except Exception as error:  # every fsspec backend has exceptions of its own
-                logger.warning("could not renew %s, trying again: %s", self.path, error)
+                if not had_failed:
+                    logger.warning("could not renew %s, trying again: %s", self.path, reason(error))
 
     @contextmanager
     def _no_renewal(self) -> Iterator[None]:
@@ -177,18 +233,48 @@ class Lease:
         finally:
             self._renewing.release()
 
+    def _confirm(self) -> None:
+        with self._no_renewal():
+            if self._is_in_doubt() and not self._is_released:
+                self._renew()
+
+    @unguarded()
     def _renew(self) -> None:
         assert self._me is not None
+        try:
+            with exclusively(self.path):
+                while self._taken_over_by is None:
+                    begun, version, found = clock(), _read_version(self.path), read(self.path)
+                    if found is None and self._is_in_doubt():
+                        self._taken_over_by = "a driver that has ended since"
+                    elif found is not None and token_of(found) != self._me.token:
+                        self._taken_over_by = parse(found) or "an unknown driver"
+                    else:
+                        me = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
+                        if self._write(replace(me, state=self._state, waiting=list_waiting()), version, found):
+                            self._me, self._renewed, self._has_failed = me, begun, False
+                            return
+        except Exception:
+            self._has_failed = True
+            raise
+        finally:
+            self._claim()
+
+    def _write(self, me: Holder, version: str | None, found: bytes | None) -> bool:
+        if version and found is not None:
+            return _replace(self.path, me, version, found)
+        write(self.path, me)
+        return True
+
+    @unguarded()
+    def _release(self) -> None:
+        assert self._me is not None
+        if is_remote(self.path):
+            self._confirm()  # nobody may take over between the reading and the removal
         with self._no_renewal(), exclusively(self.path):
-            if self._ended.is_set():
-                return
-            found = read(self.path)
-            if found is not None and token_of(found) != self._me.token:
-                self._taken_over_by = parse(found) or replace(self._me, host="an unknown host", pid=0)
-                return
-            now = time.time()
-            self._me = replace(
-                self._me, renewed_at=now, renewals=self._me.renewals + 1, state=self._state, waiting=list_waiting()
-            )
-            write(self.path, self._me)
-            self._renewed = clock()
+            if token_of(read(self.path)) == self._me.token:
+                self._is_released = True
+                remove(self.path)
+            if self._taken_over_by is None and (driver := find_driver()):
+                driver.claims.pop(str(self.path), None)
+                driver.post()

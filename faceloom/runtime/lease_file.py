@@ -16,6 +16,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from faceloom.host import _locks, _processes
 from faceloom.storage.location import is_remote
+from faceloom.storage.storage_errors import _is_trouble
 
 RENEW_S = 5.0
 _LOCK_TRIES = 50
@@ -159,11 +160,35 @@ def _locked(folder: int) -> bool:
 def read(path: Path) -> bytes | None:
     """Return the present content of the file, or None if there is none."""
     try:
-        # This bypasses fsspec's listings, which may be older than the file.
-        data: bytes = path.fs.cat_file(path.path) if is_remote(path) else path.read_bytes()  # type: ignore[attr-defined]
+        return _read_remote(path) if is_remote(path) else path.read_bytes()
     except FileNotFoundError:
         return None
-    return data
+
+
+def _read_remote(path: Any) -> bytes:
+    """With one GET. With several connections, s3fs first asks for its size."""
+    return bytes(path.fs.cat_file(path.path, **({"max_concurrency": 1} if "s3" in path.fs.protocol else {})))
+
+
+def _read_version(path: Any) -> str | None:
+    """The file's ETag on S3, for :func:`_replace`. Read it before the content."""
+    with suppress(FileNotFoundError):
+        if is_remote(path) and "s3" in path.fs.protocol:
+            return path.fs.info(path.path).get("ETag") or None
+    return None
+
+
+def _replace(path: Any, holder: Holder, version: str, found: bytes) -> bool:
+    """Replace the file unless it has changed since it had the bytes ``found``, however late the request arrives."""
+    try:
+        path.fs.pipe_file(path.path, _bytes(holder), IfMatch=version)
+    except OSError as error:
+        if _is_trouble(error):
+            raise
+        if read(path) != found:
+            return False
+        write(path, holder)  # some stores with S3's interface reject the condition
+    return True
 
 
 def create(path: Path, holder: Holder) -> None:
@@ -190,7 +215,9 @@ def _create_remote(path: Any, holder: Holder) -> None:
         try:
             path.fs.pipe_file(path.path, _bytes(holder), mode="create")
             return
-        except OSError:
+        except OSError as error:
+            if _is_trouble(error):
+                raise
             if read(path) is not None:
                 return
             # Some stores with S3's interface reject the condition. Any other error comes again below.

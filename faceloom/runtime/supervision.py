@@ -7,6 +7,7 @@ import logging
 import signal
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any
@@ -15,6 +16,8 @@ from faceloom.runtime.failures import Failure
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.metrics import RunMetrics
 from faceloom.runtime.progress import Progress
+from faceloom.storage._runs import driving
+from faceloom.storage.transfers import current
 
 logger = logging.getLogger("faceloom.watch")
 
@@ -23,7 +26,7 @@ class Watch:
     """Watches one run of ``command`` during its ``with`` block, and holds its :class:`Lease` meanwhile.
 
     SIGTERM ends the run as Ctrl-C does, and the process with exit code 143. ``lease`` is the lease or its file, ``output``
-    names the run in the metrics, and ``show`` is called with the progress.
+    names the run in the metrics, and ``show`` is called with the progress. Outages of the storage are waited out.
     """
 
     def __init__(self, command: str, lease: Path | Lease, output: Path, show: Callable[[Progress], None]) -> None:
@@ -36,7 +39,10 @@ class Watch:
         self._before: Any = None
 
     def __enter__(self) -> "Watch":
-        self._lease.__enter__()
+        with ExitStack() as entered:
+            self._driver = entered.enter_context(driving(current().config.wait_s))
+            entered.enter_context(self._lease)
+            self._entered = entered.pop_all()
         if threading.current_thread() is threading.main_thread():
             self._before = signal.signal(signal.SIGTERM, self._terminate)
         logger.info("%s of %s started", self._command, self._output)
@@ -47,9 +53,11 @@ class Watch:
     ) -> None:
         why = "" if error is None else f" ({type(error).__name__}: {error})"
         logger.info("%s of %s ended%s", self._command, self._output, why)
-        self._lease.__exit__(kind, error, trace)
-        if self._before is not None:
-            signal.signal(signal.SIGTERM, self._before)
+        try:
+            self._entered.__exit__(kind, error, trace)
+        finally:
+            if self._before is not None:
+                signal.signal(signal.SIGTERM, self._before)
         if self._terminated:
             raise SystemExit(128 + signal.SIGTERM) from None
 
@@ -92,4 +100,5 @@ class Watch:
     def _terminate(self, _number: int, _frame: FrameType | None) -> None:
         # Ray's own handler would abort the process, and Ray loses the exit code of a SystemExit.
         self._terminated = True
+        self._driver.stopped.set()
         raise KeyboardInterrupt

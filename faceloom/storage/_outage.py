@@ -6,9 +6,12 @@ from logging import getLogger
 
 from faceloom.errors import UserError
 from faceloom.host._waiting import set_waiting
+from faceloom.storage.transfers import current
 
 logger = getLogger("faceloom.transfers")
 
+NEVER_WORKED = "no worker has been able to use the storage: "
+"""Begins the text of an :class:`OutageError` that is not worth waiting for."""
 _SHORTEST_PAUSE_S = 1.0
 _LONGEST_PAUSE_S = 30.0
 _LOG_EVERY_S = 300.0
@@ -29,8 +32,6 @@ class Outage:
     """
 
     def __init__(self, wait_s: float | None = None) -> None:
-        from faceloom.storage.transfers import current  # which imports this module
-
         self._wait_s = current().config.wait_s if wait_s is None else wait_s
         self._begun = 0.0
         self._logged = -math.inf
@@ -40,8 +41,11 @@ class Outage:
     def note(self, error: BaseException) -> float:
         """Record a failed try, and return the seconds until the next. Raises :class:`UserError` after ``wait_s``."""
         now, told = time.monotonic(), getattr(error, "cause", None) or error
+        if str(told).startswith(NEVER_WORKED):
+            self.end()
+            raise UserError(str(told)) from None
         if self.reason is None:
-            self._begun = now
+            self._begun, self._logged = now, -math.inf
         age_s = now - self._begun
         if age_s >= self._wait_s:
             self.end()

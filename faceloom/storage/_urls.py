@@ -51,6 +51,10 @@ def parse_path(text: str) -> Path:
     options = _options(protocol)
     from upath import UPath  # not needed for local paths
 
+    from faceloom.storage._cloud_paths import BY_PROTOCOL
+
+    if url[1] in BY_PROTOCOL:
+        return cast(Path, BY_PROTOCOL[protocol](text, protocol=protocol, **options))
     return cast(Path, UPath(text, **options))
 
 

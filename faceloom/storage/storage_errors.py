@@ -8,10 +8,14 @@ import re
 from collections.abc import Iterator
 
 _TRANSIENT_STATUS = frozenset({408, 429, 500, 502, 503, 504})
+_THROTTLED_CODES = frozenset(
+    {"SlowDown", "Throttling", "ThrottlingException", "RequestThrottled", "RequestLimitExceeded"}
+    | {"TooManyRequestsException"}
+)
 # Codes that are transient although their status is not: a body that broke off has 400, a conflicting write has 409.
-_TRANSIENT_CODES = frozenset(
-    {"SlowDown", "RequestTimeout", "IncompleteBody", "OperationAborted", "XAmzContentSHA256Mismatch", "BadDigest"}
-    | {"Throttling", "ThrottlingException", "RequestThrottled", "RequestLimitExceeded", "TooManyRequestsException"}
+_TRANSIENT_CODES = (
+    _THROTTLED_CODES
+    | {"RequestTimeout", "IncompleteBody", "OperationAborted", "XAmzContentSHA256Mismatch", "BadDigest"}
     | {"InternalError", "ServiceUnavailable"}
 )
 _TRANSIENT_ERRNO = frozenset(
@@ -33,7 +37,10 @@ _TRANSIENT_CLASSES = frozenset(
 )
 _PERMANENT_CLASSES = frozenset({"botocore.SSLError", "aiohttp.ClientSSLError", "requests.SSLError"})
 _REFUSED_STATUS = frozenset({401, 403, 407})
-_REFUSED_CODES = frozenset({"ExpiredToken", "InvalidToken", "TokenRefreshRequired", "AuthorizationHeaderMalformed"})
+_EXPIRED_CODES = frozenset({"ExpiredToken", "TokenRefreshRequired"})
+_REFUSED_CODES = _EXPIRED_CODES | {"InvalidToken", "AuthorizationHeaderMalformed", "InvalidAccessKeyId"}
+_STILL_EXPIRED = "refreshed credentials are still expired"
+"""In a plain ``RuntimeError`` of botocore."""
 _REFUSED_CLASSES = (
     "Credential",
     "ClientAuthentication",
@@ -71,10 +78,45 @@ def is_transient(error: BaseException) -> bool:
 
 def is_refused(error: BaseException) -> bool:
     """Whether the storage refused the credentials, or there are none."""
-    return not is_transient(error) and any(
-        _status(each) in _REFUSED_STATUS
+    if is_transient(error) or _is_archived(error):
+        return False
+    return _lacks_credentials(error) or any(_status(each) in _REFUSED_STATUS for each in _chain(error))
+
+
+def _lacks_credentials(error: BaseException) -> bool:
+    """Whether they are missing, unknown or expired, so that no object can be read."""
+    return _has_expired(error) or any(
+        _status(each) == 401
         or _code(each) in _REFUSED_CODES
         or any(name in type(each).__name__ for name in _REFUSED_CLASSES)
+        or str(getattr(each, "operation_name", "")).startswith("AssumeRole")
+        for each in _chain(error)
+    )
+
+
+def _has_expired(error: BaseException) -> bool:
+    return any(_code(each) in _EXPIRED_CODES or _STILL_EXPIRED in str(each) for each in _chain(error))
+
+
+def _is_trouble(error: BaseException) -> bool:
+    """Whether an outage gives such errors."""
+    return is_transient(error) or _lacks_credentials(error)
+
+
+def _concerns_all(error: BaseException) -> bool:
+    """Whether no single object can be the cause."""
+    throttled = any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _chain(error))
+    return throttled or _lacks_credentials(error)
+
+
+def _lacks_code(error: BaseException) -> bool:
+    """Whether S3 has refused without a reason, as it does for HEAD."""
+    return any(_code(each) in ("400", "403") for each in _chain(error))
+
+
+def _is_archived(error: BaseException) -> bool:
+    return any(
+        _code(each) == "InvalidObjectState" or getattr(each, "error_code", None) == "BlobArchived"
         for each in _chain(error)
     )
 
@@ -95,6 +137,8 @@ def reason(error: BaseException) -> str:
 
 def remedy(error: BaseException) -> str:
     """Say what to do about an error of the storage. Ledgers store this text, so it must stay as it is."""
+    if _is_archived(error):
+        return "the object is in an archive class, such as Glacier; restore it first (for S3, aws s3api restore-object)"
     if is_refused(error):
         return (
             "the storage refuses the credentials, or they lack permissions; set them in the environment (for S3, "

@@ -2,6 +2,7 @@
 
 A library may retry single requests itself, for a few seconds and without a message (s3fs tries five times). A transfer that
 still fails is repeated here from its beginning, in the same way for every storage, as often as :class:`StorageConfig` says.
+A run also waits out the outages of an object store: see :mod:`faceloom.storage._runs`.
 """
 
 import atexit
@@ -23,7 +24,7 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.host import _files
 from faceloom.storage.scratch import Scratch
-from faceloom.storage.storage_errors import is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
+from faceloom.storage.storage_errors import _chain, is_of_storage, is_refused, is_transient, reason, remedy, scrubbed
 
 logger = getLogger("faceloom.transfers")
 
@@ -31,6 +32,8 @@ T = TypeVar("T")
 
 _FIRST_WAIT_S = 1.0
 _LONGEST_WAIT_S = 60.0
+_OUTAGE_TRIES = 4
+"""After so many, an outage is waited for. More would use up a clip's deadline."""
 _PAGE_KEYS = 1000
 
 
@@ -64,24 +67,48 @@ class Attempts:
         Raises the last error when no tries are left, and any other error at once. An error of a storage library becomes an
         ``OSError`` that says what to do; all others are raised unchanged. ``what`` names the transfer in the log.
         """
-        for attempt in range(1, self.config.tries + 1):
-            try:
-                return transfer()
-            except Exception as error:
-                if attempt == self.config.tries or not is_transient(error):
-                    raise _as_os_error(error) from error
-                self.retries += 1
-                wait_s = min(_FIRST_WAIT_S * 2 ** (attempt - 1), _LONGEST_WAIT_S) * random.uniform(0.5, 1)  # noqa: S311
-                logger.warning(
-                    "%s: %s; try %d of %d in %.1f s",
-                    what,
-                    reason(error),
-                    attempt + 1,
-                    self.config.tries,
-                    wait_s,
-                )
-                time.sleep(wait_s)
-        raise AssertionError
+        try:
+            return self._repeat(what, transfer)
+        except Exception as error:
+            raise _as_os_error(error) from error
+
+    def _repeat(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
+        """As :meth:`run`, but errors stay as they are. Tries during an outage do not count against the object."""
+        failed = in_outage = 0
+        paused: _Request | None = None
+        token = _is_repeated.set(True)
+        try:
+            while True:
+                try:
+                    return transfer()
+                except Exception as error:
+                    request = _find_request(error)
+                    can_wait = request is not None and request.can_wait()
+                    if request and can_wait and request.is_outage(error):
+                        in_outage += 1
+                        if in_outage < (most := min(self.config.tries, _OUTAGE_TRIES)):
+                            self._back_off(what, error, in_outage, most)
+                        else:
+                            (paused := request).pause(what, error)
+                        continue
+                    failed += 1
+                    most = self.config.tries if is_transient(error) and (can_wait or not only_in_run) else 1
+                    if can_wait or (request and request.has_new_credentials()):
+                        most = max(most, 2)  # an outage may have ended just after this try
+                    if failed >= most:
+                        raise
+                    if is_transient(error):
+                        self._back_off(what, error, failed, most)
+        finally:
+            _is_repeated.reset(token)
+            if paused:
+                paused.go_on()
+
+    def _back_off(self, what: str, error: Exception, failed: int, most: int) -> None:
+        self.retries += 1
+        wait_s = min(_FIRST_WAIT_S * 2 ** (failed - 1), _LONGEST_WAIT_S) * random.uniform(0.5, 1)  # noqa: S311
+        logger.warning("%s: %s; try %d of %d in %.1f s", what, reason(error), failed + 1, most, wait_s)
+        time.sleep(wait_s)
 
     @contextmanager
     def in_use(self) -> Iterator[None]:
@@ -109,6 +136,7 @@ class Attempts:
 _DEFAULT = Attempts(StorageConfig())
 atexit.register(_DEFAULT.close)
 _current: ContextVar[Attempts] = ContextVar("attempts", default=_DEFAULT)
+_is_repeated: ContextVar[bool] = ContextVar("is_repeated", default=False)
 
 
 def current() -> Attempts:
@@ -248,6 +276,19 @@ def _as_os_error(error: Exception) -> Exception:
     if unexplained or is_of_storage(error) or is_transient(error):
         return OSError(_files.REMOTE_ERRNO, f"{reason(error)}; {remedy(error)}")
     return error
+
+
+class _Request(Protocol):
+    def can_wait(self) -> bool: ...
+    def is_outage(self, error: Exception) -> bool: ...
+    def has_new_credentials(self) -> bool: ...
+    def pause(self, what: str, error: Exception) -> None: ...
+    def go_on(self) -> None: ...
+
+
+def _find_request(error: BaseException) -> _Request | None:
+    """The request to an object store that raised ``error``, if that may pass. See :mod:`faceloom.storage._guard`."""
+    return next(filter(None, (getattr(each, "_failed_request", None) for each in _chain(error))), None)
 
 
 class _Member(Protocol):

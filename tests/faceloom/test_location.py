@@ -80,3 +80,17 @@ def test_secrets_of_the_environment_and_of_urls_are_taken_out_of_a_text(monkeypa
     monkeypatch.setenv("AWS_SESSION_TOKEN", "FwoGZXIvYXdzE")
     text = "key wJalrXUtnFEMI/K7MDENG token FwoGZXIvYXdzE at https://me:pw@host/x?X-Amz-Signature=abc&y=1"
     assert scrubbed(text) == "key *** token *** at https://***@host/x?X-Amz-Signature=***&y=1"
+
+
+def test_an_azure_url_keeps_its_account_as_text(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("AZURE_STORAGE_CONNECTION_STRING", "AZURE_STORAGE_ACCOUNT_NAME"):
+        monkeypatch.delenv(name, raising=False)
+    out = location(url := "abfs://box@acct.dfs.core.windows.net/out")
+    file = pickle.loads(pickle.dumps(out / "a" / "b.tar"))  # noqa: S301
+    assert (str(file), str(file.parent.parent), file.path) == (f"{url}/a/b.tar", url, "box/out/a/b.tar")
+    assert (str(file.relative_to(out)), str(file.with_suffix(".idx"))) == ("a/b.tar", f"{url}/a/b.idx")
+    assert location(str(file)) == file
+    assert file.is_relative_to(out.parent)
+    assert location(str(file)).storage_options["account_name"] == "acct"
+    monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_NAME", "acct")
+    assert str(out) == "abfs://box/out", "as in the ledgers of releases"

@@ -1,0 +1,211 @@
+"""The file system behind the paths of an object store. Every request passes here, also those of ``exists`` and ``glob``."""
+
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from faceloom.storage._runs import Driver, find_driver, find_run
+from faceloom.storage.storage_errors import (
+    _concerns_all,
+    _is_trouble,
+    _lacks_code,
+    is_refused,
+    is_transient,
+)
+from faceloom.storage.transfers import _is_repeated, current
+
+_READS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
+_LISTINGS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
+_WRITES = frozenset({"pipe_file", "put_file", "cp_file", "rm_file", "rm", "mv", "touch"})
+_GUARDED = _READS | _LISTINGS | _WRITES
+_OWN_TRIES = 2
+"""Of s3fs, in a run. Its fifth could start a minute after the lease was checked."""
+_RELOAD_EVERY_S = 1.0
+_NEW_S = 5.0
+
+_fenced: ContextVar[bool] = ContextVar("fenced", default=True)
+_hidden: ContextVar[list[Exception] | None] = ContextVar("hidden", default=None)
+_last_downloads: dict[tuple[str, str], str] = {}
+_reloading = threading.Lock()
+
+
+@contextmanager
+def unguarded() -> Iterator[None]:
+    """For a lease's own requests: they are made once, and without a look at the leases."""
+    repeated, fenced = _is_repeated.set(True), _fenced.set(False)
+    try:
+        yield
+    finally:
+        _is_repeated.reset(repeated)
+        _fenced.reset(fenced)
+
+
+class Guard:
+    """Stands in for the fsspec file system ``system``. ``storage`` names all that has the same address and credentials."""
+
+    def __init__(self, system: Any, storage: str) -> None:
+        self._system, self.storage = system, storage
+        for name in ("_ls", "_info"):
+            setattr(system, name, partial(_note_hidden, system, name))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Guard, (self._system, self.storage)
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._system, name)
+        return partial(self._call, name, found) if name in _GUARDED else found
+
+    def _call(self, name: str, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
+        key = given[name == "put_file"] if given else options.get("path", "")
+        if name == "call_s3":
+            name, key = "ls" if key.startswith(("list", "get", "head")) else "rm", options.get("Bucket", "")
+        request = Request(self._system, self.storage, name, str(key))
+        result = request.make(method, *given, **options)
+        if name == "open" and (cache := getattr(result, "cache", None)):
+            cache.fetcher = partial(request.make, cache.fetcher)
+        return result
+
+
+async def _note_hidden(system: Any, name: str, /, *given: Any, **options: Any) -> Any:
+    """After any error in these, fsspec's ``isfile`` says no, and ``glob`` finds nothing."""
+    try:
+        return await getattr(type(system), name)(system, *given, **options)
+    except Exception as error:
+        if (hidden := _hidden.get()) is not None:
+            hidden.append(error)
+        raise
+
+
+@dataclass(frozen=True)
+class Request:
+    """A call of the method ``name`` of a file system."""
+
+    system: Any
+    storage: str
+    name: str
+    key: str
+
+    def make(self, method: Callable[..., Any], /, *given: Any, **options: Any) -> Any:
+        """Call ``method``. In a run, it is repeated like a transfer, unless it is part of one."""
+        once = partial(self._try, partial(method, *given, **options))
+        if _is_repeated.get():
+            return once()
+        verb = "reading" if self.name in _READS else "listing" if self.name in _LISTINGS else "writing"
+        return current()._repeat(f"{verb} {self.key}", once, only_in_run=True)
+
+    def can_wait(self) -> bool:
+        """Whether a run would wait for this storage."""
+        return (run := find_run()) is not None and run.waits_for(self.storage)
+
+    def pause(self, what: str, error: Exception) -> None:
+        """Sleep until the next try, or raise :class:`OutageError` in a worker."""
+        if run := find_run():
+            run.pause(self.storage, what, error)
+
+    def go_on(self) -> None:
+        """End the wait."""
+        if driver := find_driver():
+            driver.go_on(self.storage)
+
+    def is_outage(self, error: Exception) -> bool:
+        """Whether ``error`` is the whole storage's and not this object's. It may take a request for another object."""
+        if _concerns_all(error):
+            return True
+        if is_transient(error):
+            beside = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
+            return self.name not in _READS or ((met := self._probe(beside)) is not None and _is_trouble(met))
+        # A revoked session gets the same answer as a forbidden object.
+        allowed = _last_downloads.get(self._bucket, self.key)
+        return (
+            is_refused(error) and allowed != self.key and (met := self._probe(allowed)) is not None and is_refused(met)
+        )
+
+    def has_new_credentials(self) -> bool:
+        """Whether other credentials were found a moment ago, so that the request may have had the old ones."""
+        return time.monotonic() - getattr(self.system, "_renewed_at", -math.inf) < _NEW_S
+
+    @property
+    def _bucket(self) -> tuple[str, str]:
+        return self.storage, self.key.partition("/")[0]
+
+    def _try(self, call: Callable[[], Any]) -> Any:
+        run = find_run()
+        if "s3" in self.system.protocol:
+            self.system.retries = min(type(self.system).retries, _OWN_TRIES if run else math.inf)
+        if run and self.name in _WRITES and _fenced.get():
+            if isinstance(run, Driver):
+                run.check_leases()
+            else:
+                run.check_leases(Guard(self.system, self.storage))
+        try:
+            result = self._call_openly(call)
+        except Exception as error:
+            if run and isinstance(error, FileNotFoundError):
+                run.note_answer(self.storage)
+            if is_transient(error) or is_refused(error):
+                vars(error)["_failed_request"] = self
+            raise
+        if run:
+            run.note_answer(self.storage)
+            if self.name == "get_file":
+                _last_downloads[self._bucket] = self.key
+        return result
+
+    def _call_openly(self, call: Callable[[], Any]) -> Any:
+        errors: list[Exception] = []
+        token = _hidden.set(errors)
+        try:
+            return call()
+        except Exception as error:
+            errors.insert(0, error)
+            raise
+        finally:
+            _hidden.reset(token)
+            for each in errors:
+                if (named := self._name_trouble(each)) is not None:
+                    raise named
+
+    def _name_trouble(self, error: Exception) -> Exception | None:
+        """The trouble with the storage that ``error`` means, if any. An answer to HEAD has no code, but one to GET has."""
+        if _lacks_code(error):
+            met = self._probe(self.key)
+            if met is not None and _is_trouble(met):
+                error = met
+            elif self.has_new_credentials():
+                return ConnectionError("the credentials were renewed during a request")
+        if is_refused(error) and "s3" in self.system.protocol:
+            _reload_credentials(self.system)
+        return error if _is_trouble(error) else None
+
+    def _probe(self, key: str) -> Exception | None:
+        try:
+            self.system.cat_file(key, start=0, end=1)
+        except Exception as error:  # every fsspec backend has its own exceptions
+            return error
+        return None
+
+
+def _reload_credentials(system: Any) -> None:
+    """Look for credentials as at the start, because botocore renews only those that state their expiry.
+
+    ``connect(refresh=True)`` would do that too, but s3fs keeps each old client, and an outage would make hundreds.
+    """
+    from fsspec.asyn import sync  # type: ignore[import-untyped]
+
+    async def reload() -> None:
+        signer, system.session._credentials = system._s3._request_signer, None
+        if new := await system.session.get_credentials():
+            old, signer._credentials = signer._credentials, new
+            if old is None or await old.get_frozen_credentials() != await new.get_frozen_credentials():
+                system._renewed_at = time.monotonic()
+
+    with _reloading, suppress(Exception):  # the next request says what is wrong
+        if not system.key and time.monotonic() - getattr(system, "_reloaded_at", -math.inf) >= _RELOAD_EVERY_S:
+            system._reloaded_at = time.monotonic()
+            sync(system.loop, reload)
