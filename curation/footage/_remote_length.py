@@ -10,6 +10,7 @@ from faceloom.errors import UserError
 from faceloom.storage._archives.names import split_member
 from faceloom.storage._archives.reading import is_too_large
 from faceloom.storage._archives.shelf import Shelf
+from faceloom.storage._guard import noting_failures
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts, plain
 
@@ -20,11 +21,22 @@ class NoRanges:
     """In place of a length: the server sends only whole files."""
 
 
+class Unreached(NoRanges):
+    """In place of a length: an object store has failed. This process is in no run, so only its parent can wait."""
+
+
 def remote_length_s(
     asked: tuple[str, Shelf | None], storage: StorageConfig, trusted_below_s: float
 ) -> float | NoRanges | None:
-    """As :func:`length_s`, for a path and the shelf for a member; None for any fault of the file or the storage."""
-    url, shelf = asked
+    """As :func:`length_s`, for a path and the shelf for a member; None for any fault of the file or a web server."""
+    with noting_failures() as failures:
+        found = _read_length_s(*asked, storage, trusted_below_s)
+    return Unreached() if found is None and failures else found
+
+
+def _read_length_s(
+    url: str, shelf: Shelf | None, storage: StorageConfig, trusted_below_s: float
+) -> float | NoRanges | None:
     try:
         with attempts(storage) as transfers:
             if is_composite(url):

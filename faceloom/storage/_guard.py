@@ -31,6 +31,7 @@ _NEW_S = 5.0
 
 _fenced: ContextVar[bool] = ContextVar("fenced", default=True)
 _hidden: ContextVar[list[Exception] | None] = ContextVar("hidden", default=None)
+_failures: ContextVar[list[Exception] | None] = ContextVar("failures", default=None)
 _last_downloads: dict[tuple[str, str], str] = {}
 _reloading = threading.Lock()
 
@@ -44,6 +45,17 @@ def unguarded() -> Iterator[None]:
     finally:
         _is_repeated.reset(repeated)
         _fenced.reset(fenced)
+
+
+@contextmanager
+def noting_failures() -> Iterator[list[Exception]]:
+    """Yield a list of the block's errors that an outage could have caused, whoever has caught them."""
+    failures: list[Exception] = []
+    token = _failures.set(failures)
+    try:
+        yield failures
+    finally:
+        _failures.reset(token)
 
 
 class Guard:
@@ -150,6 +162,8 @@ class Request:
                 run.note_answer(self.storage)
             if is_transient(error) or is_refused(error):
                 vars(error)["_failed_request"] = self
+                if (failures := _failures.get()) is not None:
+                    failures.append(error)
             raise
         if run:
             run.note_answer(self.storage)

@@ -152,3 +152,11 @@ def test_photos_are_not_counted_as_rejected_clips(dataset: Path, run: Run) -> No
     assert "4 of 6 clips and photos decided" in shown
     assert "photos: 1 rejected (no_face), 1 read for stills" in shown
     assert not re.search(r"rejected\W+photo", shown)
+
+
+def test_it_tells_what_the_export_of_a_build_waits_for(tmp_path: Path) -> None:
+    for name in ("dataset", "export"):
+        (tmp_path / name).mkdir()
+    record_of(6, blocks=3, complete=False).save(tmp_path / "dataset")
+    leave(tmp_path / "export", replace(Holder.this_process("export"), waiting=("waiting for 3 nodes",)))
+    assert status_of(tmp_path).lines()[-1] == "  waiting for 3 nodes"

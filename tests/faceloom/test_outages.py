@@ -5,7 +5,7 @@ import os
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import asdict
 from types import SimpleNamespace
 
@@ -13,6 +13,9 @@ import pytest
 import s3fs.core
 from s3fs import S3FileSystem
 
+from faceloom.curation._lengths import LengthReader
+from faceloom.curation.footage._length import local_length_s
+from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.host._waiting import list_waiting, set_waiting
 from faceloom.runtime.lease import Lease, _check_held
@@ -23,6 +26,7 @@ from faceloom.storage._runs import driving
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts, download, read_bytes, write_bytes
 from tests import s3 as faults
+from tests import videos
 from tests.faceloom.test_lease import elsewhere
 from tests.s3 import BUCKET
 from tests.waiting import reserved_port, wait_for
@@ -181,6 +185,13 @@ def test_renewed_credentials_are_found(s3, root, tmp_path, monkeypatch, source):
     issue("OLD")
     with running(root, wait_s=20), s3.fault("", faults.expired("OLD")), outage(s3, EXPIRED, lambda: issue("NEW")):
         assert (root / "a").is_file()
+
+
+def test_an_outage_leaves_no_length_unknown(s3, root, tmp_path):
+    video = videos.write(tmp_path / "a.mp4", [videos.numbered(number) for number in range(10)])
+    write_bytes(root / "a.mp4", video.read_bytes())
+    with running(root), closing(LengthReader(StorageConfig(tries=1), 60, 300)) as reader, outage(s3, EXPIRED):
+        assert reader.lengths([Clip("", "", str(root / "a.mp4"))]) == [local_length_s(str(video), 60)]
 
 
 def take_over(s3, has_ended):
