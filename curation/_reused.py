@@ -47,6 +47,13 @@ class ReuseTally:
         self.samples += 1
         self.videos += reuse.video
 
+    def update(self, other: "ReuseTally") -> None:
+        """Count what ``other`` has counted."""
+        self.clips += other.clips
+        self.damage = self.damage or other.damage
+        self.samples += other.samples
+        self.videos += other.videos
+
     def lines(self, earlier: object) -> Iterator[str]:
         """The same in words, for the build ``earlier``."""
         clips = f"{self.clips['known']} of {counted(self.clips.total(), 'clip')}"

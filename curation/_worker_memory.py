@@ -18,6 +18,11 @@ def worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, float]:
     return _WORKER + max(_TORCH * face_torch, _CHECKS * checks) + measures, _WORKER / 2 + networks
 
 
+def has_networks(config: CurationConfig) -> bool:
+    """Whether finishing a sample runs RAFT or SigLIP. Otherwise it takes a tenth of a second, in the face worker."""
+    return config.flow.model != "none" or config.face.encoder == "siglip"
+
+
 def measure_gib(config: CurationConfig) -> float:
     """The host memory of a worker of the measure pool."""
     return _WORKER / 2 + _CUDA + sum(own.memory_gib for own in _served(config))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import ray
 
 from faceloom.curation._cut.shared_tokens import Fields
+from faceloom.curation._reused import ReuseTally
 from faceloom.curation.ledger import Decision, _fragment, write_telemetry
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import Statistic
@@ -40,6 +41,8 @@ class Written(NamedTuple):
 
     shard: LayerFile
     ledger: str
+    reused: ReuseTally | None = None
+    """For the last words of the run that has written it."""
 
 
 @ray.remote(**_WRITER_OPTIONS)
@@ -89,7 +92,17 @@ def write_block(
             write_captions(folder, part, captions)
         make_folder(folder / LEDGER_FOLDER)
         write_atomic(ledger_path(folder, part), fragment)
-    return Written(shard, hashlib.sha256(fragment).hexdigest())
+    return Written(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
+
+
+def _count_reuse(decisions: list[Decision]) -> ReuseTally:
+    tally = ReuseTally()
+    for decision in decisions:
+        if decision._reuse is not None and decision.of_clip is None:
+            tally.add(decision._reuse)
+        if decision._reuse is not None and isinstance(decision.outcome, Kept):
+            tally.add_sample(decision._reuse)
+    return tally
 
 
 def list_signatures(decisions: list[Decision]) -> dict[str, Signature]:

@@ -30,6 +30,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     manifest = plan.record.manifest
     added = f"; {plan.additions.clips} new, {sum(manifest.earlier)} decided before" if plan.additions else ""
     size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
+    flow = f", {sizes.flow} {_name_flow_pool(plan.config.flow)}" if sizes.flow else ""
     measure = f", {sizes.measure} measure" if sizes.measure else ""
     return {
         "manifest": f"{plan.manifest.path} ({counted(plan._listed.clips, 'clip')})",
@@ -39,7 +40,7 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "to do": f"{plan.blocks_left} blocks",
         "output": str(plan.out),
         "cluster": f"{resources.get('CPU', 0):g} CPU, {resources.get('GPU', 0):g} GPU",
-        "workers": f"{sizes.face} face, {sizes.flow} {_name_flow_pool(plan.config.flow)}{measure}",
+        "workers": f"{sizes.face} face{flow}{measure}",
         "flow": flow_words(plan.config.flow),
         "models": f"to download when the run starts: {', '.join(plan.to_fetch)}" if plan.to_fetch else "all present",
         "face tokens": _FACE_TOKENS[plan.config.face.encoder],
@@ -60,8 +61,8 @@ def _footage_row(plan: CurationPlan) -> dict[str, str]:
 
 
 def _name_flow_pool(flow: FlowConfig) -> str:
-    """What users are shown. Without flow, that pool still adds the aligned face and the reference frame."""
-    return "finishing" if flow.model == "none" else "flow"
+    """What users are shown. Without flow, that pool is there only for SigLIP."""
+    return "token" if flow.model == "none" else "flow"
 
 
 def flow_words(flow: FlowConfig) -> str:

@@ -25,7 +25,7 @@ from faceloom.curation._self_test import check_video
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.motion import MotionConfig
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
-from faceloom.curation._worker_memory import measure_gib, worker_gib
+from faceloom.curation._worker_memory import has_networks, measure_gib, worker_gib
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.config import (
     DECLARATIONS,
@@ -375,12 +375,15 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     as it is; those workers may wait for nodes to join. Unless both numbers are set, raises :class:`UserError` naming the
     missing resource if one worker of each pool does not fit. Pools shrink to the cluster's memory; ``config`` says which
     networks their workers load, by default RAFT alone. If it has measures for the measure pool, that takes its share first.
+    Without networks there are no flow workers: the face workers do their work, in the room that is left for it.
     """
-    if config is None or not (measure := _measure_workers(config, resources)):
+    if config is None:
         return _face_and_flow(run, resources, config)
+    measure = _measure_workers(config, resources)
     taken = {"GPU": measure * run.measure.gpus, "memory": measure * measure_gib(config) * 2**30}
     left = {kind: max(0.0, amount - taken.get(kind, 0.0)) for kind, amount in resources.items()}
-    return replace(_face_and_flow(run, left, config), measure=measure)
+    sizes = _face_and_flow(run, left, config)
+    return PoolSizes(sizes.face, sizes.flow if has_networks(config) else 0, measure)
 
 
 def _measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:

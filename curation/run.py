@@ -1,20 +1,19 @@
 """The curation run: face workers, then flow workers, and one shard and one ledger fragment per block of the manifest.
 
-Each clip goes to a face worker. If it passes, the drafts of its windows go to flow workers one by one. A block is written
-when all its clips are decided, the ledger fragment last. :mod:`faceloom.runtime.engine` takes care of calls, lost workers and
-memory.
+Each clip goes to a face worker. If it passes, the drafts of its windows go to flow workers one by one, unless they need no
+network. A block is written when all its clips are decided, the ledger fragment last. :mod:`faceloom.runtime.engine` takes
+care of calls, lost workers and memory.
 """
 
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 import ray
 
 from faceloom.curation._blame import BAD_FILES, is_defect
-from faceloom.curation._cut.finish import has_networks
 from faceloom.curation._cut.shared_tokens import with_tokens
 from faceloom.curation._lengths import store_lengths
 from faceloom.curation._measure_pool import measure_pool
@@ -22,8 +21,9 @@ from faceloom.curation._pipeline.fetch import remote_source
 from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import ReuseTally
 from faceloom.curation._sealing import seal
-from faceloom.curation._worker_memory import face_pool
+from faceloom.curation._worker_memory import face_pool, has_networks
 from faceloom.curation._writing import Captioning, Written, write_block
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import _name_flow_pool
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
 from faceloom.curation.manifest.clips import Clip
@@ -37,9 +37,12 @@ from faceloom.curation.preflight import (
 )
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
-from faceloom.curation.workers import FaceWorker, FlowWorker, start_worker
+from faceloom.curation.workers import FaceWorker, FlowWork, FlowWorker, start_worker
 from faceloom.errors import UserError
 from faceloom.host._defects import identify_installation
+from faceloom.runtime._dealing.crew import make_deputy
+from faceloom.runtime._dealing.dealer import Dealer
+from faceloom.runtime._placing import place
 from faceloom.runtime._service import Service
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
@@ -60,8 +63,6 @@ from faceloom.storage.location import is_remote
 if TYPE_CHECKING:
     from faceloom.curation.exports._precutting import Precutter
 
-_QUICK_BACKLOG = 20
-"""Without a network, a flow worker finishes about so many samples while another one would start."""
 _MOST_RETURNED = 16
 """Up to this ``window.most``, a call returns one object for each sample that there may be. Beyond, it returns a stream."""
 
@@ -88,6 +89,7 @@ class Runner:
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_clips_done(plan))
         self.progress._pool_names = {"flow": _name_flow_pool(plan.config.flow)}
         self._undecided_s: dict[str, float] = {}
+        self._open_ids: dict[int, list[str]] = {}
         self._measuring: Service | None = None
         self._captioning, self._written = _captioning, dict[int, Written]()
         self._attempted: set[int] = set()
@@ -151,27 +153,31 @@ class Runner:
         self._watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
-        """The engine with its two pools. Nothing is started yet."""
+        """The engine with its pools. Nothing is started yet."""
         config, run = self._plan.config, self._plan.config.run
         settings, earlier = ray.put(config), ray.put(self._earlier)
         mailbox = None if self._measuring is None else self._measuring.mailbox
-        more = [mailbox, ray.put(self._precutter)] if self._precutter else [] if mailbox is None else [mailbox]
+        finishing = self._plan.record.fingerprints.get("face_tokens"), self._earlier is not None
+        pools, all_statistics = 1 + has_networks(config), self._plan.all_statistics
+        more = [mailbox, self._precutter and ray.put(self._precutter)]
+        more += [ray.put(partial(FlowWork, config, *finishing))] if pools == 1 else []
+        while more and more[-1] is None:  # a subclass of the worker may not know them
+            more.pop()
 
         def face_worker() -> Any:
-            return start_worker(FaceWorker, face_pool(config), settings, self._plan.all_statistics, earlier, *more)
+            return start_worker(FaceWorker, face_pool(config), settings, all_statistics, earlier, *more)
 
         def flow_worker() -> Any:
-            encoder = self._plan.record.fingerprints.get("face_tokens")
-            return start_worker(FlowWorker, run.flow, settings, encoder, self._earlier is not None)
+            return start_worker(FlowWorker, run.flow, settings, *finishing)
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
             if streams:
                 return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
             return worker.decide_as_objects.options(num_returns=1 + most + run.store_analysis).remote(clip)
 
-        def sizes(resources: Mapping[str, float]) -> tuple[int, int]:
+        def sizes(resources: Mapping[str, float]) -> tuple[int, ...]:
             fitting = pool_sizes(run, resources, config)
-            return fitting.face, fitting.flow
+            return (fitting.face, fitting.flow)[:pools]
 
         most = config.window.most
         streams = most > _MOST_RETURNED
@@ -197,11 +203,13 @@ class Runner:
             deadline_s=run.flow.deadline_s,
             recycle_after=run.flow.recycle_clips,
             needs=run.flow.needs,
-            backlog=0 if has_networks(config) else _QUICK_BACKLOG,
         )
-        return Engine(
+        # A subclass may count on seeing every decision in the driver.
+        engine: Callable[..., Engine[Clip, Decision]]
+        engine = partial(Dealer, deputy=self._make_deputy) if type(self) is Runner else Engine
+        return engine(
             self,
-            (face, flow),
+            (face, flow)[:pools],
             self._blocks(),
             item_mib=SAMPLE_MIB,
             held_mib=run.held_mib,
@@ -212,6 +220,32 @@ class Runner:
             wait_s=run.wait_s,
         )
 
+    def _make_deputy(self) -> "Runner":
+        deputy = make_deputy(self)
+        deputy._output, deputy._installation, deputy._undecided_s = self._output, self._installation, {}
+        del deputy._plan, deputy._earlier, deputy._measuring, deputy._written, deputy._open_ids
+        return deputy
+
+    def _reopen(self, block: int) -> None:
+        self._attempted.add(block)
+
+    @cached_property
+    def _output(self) -> tuple[str, CurationConfig, str, str | None]:
+        """What a writer needs of the plan: the folder, the settings, and the fingerprints of run and face encoder."""
+        plan = self._plan
+        encoder = plan.record.fingerprints.get("face_tokens")
+        return str(plan.out.absolute()), plan.config, plan.record.config_fingerprint, encoder
+
+    @cached_property
+    def _installation(self) -> str:
+        """The driver's installation counts, because the next driver compares it with its own."""
+        return identify_installation()
+
+    def _note_installation(self, decision: Decision) -> Decision:
+        if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
+            return dataclasses.replace(decision, _installation=self._installation)
+        return decision
+
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """The blocks to do. With pieces, the progress also counts their footage."""
         seconds = self._plan._seconds()
@@ -219,7 +253,8 @@ class Runner:
         self.progress._decided_s = sum(float(seconds[block].sum()) for block in self._plan.done & seconds.keys())
         for block, clips in self._plan.blocks():
             if seconds:
-                self._undecided_s.update(zip((clip.clip_id for clip in clips), seconds[block].tolist(), strict=True))
+                self._open_ids[block] = [clip.clip_id for clip in clips]
+                self._undecided_s.update(zip(self._open_ids[block], seconds[block].tolist(), strict=True))
             yield block, clips
 
     def name(self, clip: Clip) -> str:
@@ -249,15 +284,13 @@ class Runner:
     def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start :func:`write_block`, unless another driver has taken over."""
         self._watch.check()
-        run = self._plan.record.config_fingerprint
-        decisions, samples = _distinct([*map(_note_installation, decisions)], samples)
-        root, config = str(self._plan.out.absolute()), self._plan.config
-        encoder = self._plan.record.fingerprints.get("face_tokens")
+        root, config, run, encoder = self._output
+        decisions, samples = _distinct([*map(self._note_installation, decisions)], samples)
         share = partial(with_tokens, config=config, planned=encoder) if config.face.per == "shot" else None
         fresh = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
-        return write_block.remote(
+        return place(write_block).remote(
             root,
             block,
             decisions,
@@ -275,13 +308,8 @@ class Runner:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""
         clip, failure = decision.clip, _failure(decision)
         self._watch.spent(decision.wall_s)
-        if (reuse := decision._reuse) is not None:
-            if reuse.cannot_load:
-                raise UserError(f"flow workers cannot start: {reuse.cannot_load}")
-            if decision.of_clip is None:
-                self._reused.add(reuse)
-            if isinstance(decision.outcome, Kept):
-                self._reused.add_sample(reuse)
+        if decision._reuse is not None and decision._reuse.cannot_load:
+            raise UserError(f"flow workers cannot start: {decision._reuse.cannot_load}")
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
@@ -292,8 +320,11 @@ class Runner:
 
     def committed(self, _block: int, shard_bytes: Written | int) -> None:
         """Keep the block's checksums for the seal, and update the metrics."""
+        # Of a block that was dealt out, the driver has seen no decision.
+        self.progress._decided_s += sum(self._undecided_s.pop(each, 0.0) for each in self._open_ids.pop(_block, ()))
         if isinstance(shard_bytes, Written):
-            self._written[_block], shard_bytes = shard_bytes, shard_bytes.shard.bytes
+            self._reused.update(shard_bytes.reused or ReuseTally())
+            self._written[_block], shard_bytes = shard_bytes._replace(reused=None), shard_bytes.shard.bytes
         self._watch.metrics.committed(shard_bytes)
 
 
@@ -302,13 +333,6 @@ def _failure(decision: Decision) -> Failure | None:
     if not isinstance(outcome, Failed):
         return None
     return Failure(outcome.stage, outcome.error, outcome.message, outcome.error in BAD_FILES, decision.traceback)
-
-
-def _note_installation(decision: Decision) -> Decision:
-    """The driver's installation counts, because the next driver compares it with its own."""
-    if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
-        return dataclasses.replace(decision, _installation=identify_installation())
-    return decision
 
 
 def _remedies(pool: str) -> dict[str, str]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
+from itertools import starmap
 from typing import TYPE_CHECKING, Any
 
 import cv2
@@ -38,6 +39,7 @@ from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.table import first_failure
 from faceloom.runtime._gpus import gpu_actor
+from faceloom.runtime._placing import place
 from faceloom.runtime.failures import _raise_if_of_machine, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
@@ -59,6 +61,8 @@ class FaceWork:
     """The one that is being decided."""
     _earlier: Earlier | None = None
     _precutter: "Precutter | None" = None
+    _finisher: "FlowWork | None" = None
+    """In a run without a flow pool. Ray then gets finished samples in place of drafts."""
     _analysis: Tables | None = None
     """Of the clip that was decided last, if it is to be stored."""
 
@@ -69,6 +73,7 @@ class FaceWork:
         earlier: Earlier | None = None,
         _mailbox: Any = None,
         _precutter: "Precutter | None" = None,
+        _make_finisher: "Callable[[], FlowWork] | None" = None,
     ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
         cv2.setNumThreads(1)
@@ -82,6 +87,7 @@ class FaceWork:
         bring_to_node(face_weights(config))
         asking = None if _mailbox is None else lambda *request: ask(_mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, asking)
+        self._finisher = _make_finisher() if _make_finisher else None
 
     @cached_property
     def _sources(self) -> _Sources:
@@ -123,10 +129,13 @@ class FaceWork:
     def _close(self) -> None:
         self._sources.close()
 
+    def _finish(self, decision: Decision, draft: Draft | None) -> tuple[Decision, Draft | dict[str, bytes] | None]:
+        return (decision, draft) if draft is None or self._finisher is None else self._finisher.finish(decision, draft)
+
     def _decide_as_stream(self, clip: Clip) -> Iterator[Any]:
         """The draft of each window as soon as it is made, any analysis to store, and then the list of decisions."""
         decisions = []
-        for decision, draft in self._decisions(clip):
+        for decision, draft in starmap(self._finish, self._decisions(clip)):
             decisions.append(decision)
             yield draft
         for analysis in self._to_store():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
@@ -226,7 +235,7 @@ class FaceWork:
         The list holds the decisions, then the draft of each window, filled up with None to ``window.most``. With
         ``run.store_analysis``, the analysis comes last.
         """
-        decided = self.decide(clip)
+        decided = list(starmap(self._finish, self.decide(clip)))
         drafts = [draft for _, draft in decided]
         worn = resident_mib() > face_pool(self._config).recycle_mib
         return [
@@ -275,7 +284,7 @@ FlowWorker: Any = gpu_actor(FlowWork)
 def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
     """Start an ``actor`` with the resources and the memory limit of ``pool``."""
     options = {"num_cpus": pool.cpus, "num_gpus": pool.needs.get("GPU"), "resources": pool.resources}
-    worker = actor.options(**options).remote(*arguments)
+    worker = place(actor, **options).remote(*arguments)
     worker.__ray_call__.remote(_limit_memory, pool.memory_mib)
     return worker
 

@@ -18,6 +18,7 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._features.face_tokens import FaceEncoder, align_face, choose_frame, face_encoder, fetch_encoder
 from faceloom.curation._features.flow import FlowEstimator, clip_flow
+from faceloom.curation._worker_memory import has_networks
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.model_files import flow_weights
 from faceloom.errors import UserError
@@ -123,11 +124,6 @@ def _set_threads(config: CurationConfig) -> None:
 
     # A network's last bits depend on the number of threads, so the config sets it, not the machine.
     torch.set_num_threads(config.flow.threads)
-
-
-def has_networks(config: CurationConfig) -> bool:
-    """Whether finishing a sample runs RAFT or SigLIP. Otherwise it takes a tenth of a second."""
-    return config.flow.model != "none" or config.face.encoder == "siglip"
 
 
 def finish(

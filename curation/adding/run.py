@@ -41,4 +41,5 @@ class AddRunner(LayerRunner[AddPlan]):
             recycle_after=run.flow.recycle_clips,
             item_mib=_SAMPLE_MIB,
             held_mib=run.held_mib,
+            deputy=self._make_deputy,
         )

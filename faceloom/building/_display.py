@@ -33,8 +33,9 @@ def choice_lines(config: CurationConfig, hardware: Hardware, sizes: PoolSizes, *
         f"face tokens: {config.face.encoder}"
     )
     where = "GPUs" if config.run.flow.gpus else "CPUs"
+    later = f", {sizes.flow} {_name_flow_pool(flow)} on {where}" if sizes.flow else ""
     measure = f", {sizes.measure} measure on GPUs" if sizes.measure else ""
-    yield f"workers: {sizes.face} face, {sizes.flow} {_name_flow_pool(flow)} on {where}{measure} (the cluster has {hardware})"
+    yield f"workers: {sizes.face} face{later}{measure} (the cluster has {hardware})"
 
 
 def yield_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:

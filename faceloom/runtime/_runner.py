@@ -3,12 +3,15 @@
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
 import ray
 
 from faceloom.errors import UserError
+from faceloom.runtime._dealing.crew import Delegable
+from faceloom.runtime._dealing.dealer import Dealer
 from faceloom.runtime.blocks import ItemT
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
@@ -88,6 +91,9 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         if isinstance(told, int):
             self._watch.metrics.committed(told)
 
+    def _reopen(self, _block: int, /) -> None:
+        """A commit replaces the files of an earlier attempt."""
+
     def _one_pool(
         self,
         name: str,
@@ -104,11 +110,13 @@ class Runner(ABC, Generic[ItemT, ResultT]):
         held_mib: float = math.inf,
         close: Callable[[Any], ray.ObjectRef] | None = None,
         source: Callable[[ItemT], str | None] | None = None,
+        deputy: Callable[[], Delegable] | None = None,
     ) -> Engine[ItemT, ResultT]:
         """An engine whose workers are the actors that ``start`` makes. Their ``method`` returns an item's result and payload.
 
         ``size`` is the number of workers for a cluster's resources; the run begins with ``workers``, if that is given.
-        ``item_mib`` is the size of a payload, and ``held_mib`` limits those that wait to be written.
+        ``item_mib`` is the size of a payload, and ``held_mib`` limits those that wait to be written. With a ``deputy``,
+        the blocks are dealt out to the nodes of a cluster.
         """
         spec: PoolSpec[ItemT, ResultT] = PoolSpec(
             name,
@@ -121,7 +129,8 @@ class Runner(ABC, Generic[ItemT, ResultT]):
             close=close,
             source=source,
         )
-        return Engine(
+        engine: Callable[..., Engine[ItemT, ResultT]] = partial(Dealer, deputy=deputy) if deputy else Engine
+        return engine(
             self,
             (spec,),
             blocks,

@@ -1,13 +1,13 @@
 """The engine of a run on Ray: one ``ray.wait`` loop sends blocks of items through a chain of actor pools, one item per call.
 
-The driver opens blocks in order and gives each item to a worker of the first pool. Items that pass go on to the next pool.
+It opens blocks in order and gives each item to a worker of the first pool. Items that pass go on to the next pool.
 When all items of a block have a result, the block is written. Payloads travel between workers through the object store; the
-driver sees only results.
+engine sees only results. On a cluster, each node runs an engine: see :mod:`faceloom.runtime._dealing.dealer`.
 
 Workers start when there is work for them. Only where a later pool might then find no room does it start in advance.
 
-If a worker is lost, its item is tried once more on a fresh worker, and given up after a second loss. The first three losses
-of a whole node do not count, and no error of a GPU does.
+If a worker is lost, its item is tried once more, and given up after a second loss. The first three losses of a whole node
+do not count, and no error of a GPU does. While the storage is away, items and blocks wait.
 
 A :class:`Procedure` defines what items and results are, and what happens to them. For curation, an item is a clip, its parts
 are the windows that passed, and a payload is a draft or a finished sample.
@@ -25,6 +25,8 @@ from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTa
 
 from faceloom.errors import UserError
 from faceloom.host._gpu_errors import GpuError, is_gpu_error, summary
+from faceloom.runtime._pause import Pause
+from faceloom.runtime._placing import list_nodes
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.failures import machine_is_at_fault as machine_is_at_fault  # its former place, in commit ab3663c
@@ -49,6 +51,7 @@ _SLOW_START_S = 60.0
 _LOADING_S = 180.0
 _DOUBT_S = 120.0
 _WRITTEN_S = 30.0
+_LOADING = "it is loading its models, or other jobs use the cluster"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
@@ -138,6 +141,8 @@ class Engine(Generic[ItemT, ResultT]):
         self._resources: dict[str, float] = {}
         self._nodes = 1
         self._starved: dict[str, float] = {}
+        self._pause = Pause()
+        self._write_began: dict[int, float] = {}
         self._all_opened = False
         self._ticked = self._resized = 0.0
 
@@ -153,10 +158,14 @@ class Engine(Generic[ItemT, ResultT]):
                 self._make_pools(on_demand=True)
             self._loop()
         finally:
-            for pool in self._pools:
-                pool.stop()
-            if self._writing:  # after an error or Ctrl-C; the end of this process would leave half a block
-                ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_WRITTEN_S)
+            self._stop()
+
+    def _stop(self) -> None:
+        self._pause.end()
+        for pool in self._pools:
+            pool.stop()
+        if self._writing:  # after an error or Ctrl-C; the end of this process would leave half a block
+            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_WRITTEN_S)
 
     def start(self) -> list[ray.ObjectRef]:
         """Start all workers at once, not when there is work for them. The references are ready when the workers are."""
@@ -194,20 +203,24 @@ class Engine(Generic[ItemT, ResultT]):
             for pool in reversed(self._pools):
                 pool.dispatch()
             self._employ_idle()
-            if self._all_opened and not self._open and not self._writing:
+            if self._is_done():
                 self._show(time.monotonic())
                 return
-            waiting = self._awaited()
-            ready, _ = ray.wait(waiting, num_returns=1, timeout=_TICK_S) if waiting else ([], [])
-            if ready and len(waiting) >= _MANY_CALLS:
-                ready, _ = ray.wait(waiting, num_returns=len(waiting), timeout=0)
+            ready, others = _wait_for_any(self._awaited())
+            now = time.monotonic()
+            is_due = now - self._ticked >= _TICK_S
+            # This loop may have stood still for hours. A call that has ended meanwhile has missed no deadline.
+            if ready and others and (is_due or len(others) + 1 >= _MANY_CALLS):
+                ready += ray.wait(others, num_returns=len(others), timeout=0)[0]
             for ref in ready:
                 self._came(ref)
             self._write_complete()  # an interruption from here on finishes what is being written
-            now = time.monotonic()
-            if now - self._ticked >= _TICK_S:
+            if is_due:
                 self._ticked = now
                 self._tick(now)
+
+    def _is_done(self) -> bool:
+        return self._all_opened and not self._open and not self._writing
 
     def _employ_idle(self) -> None:
         """Open more blocks for idle workers. Only if that fails do they take the sources of other nodes."""
@@ -230,12 +243,15 @@ class Engine(Generic[ItemT, ResultT]):
                 self._lost(pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s")
             pool.ask_again()
             pool.release_stranded(now)
+        self._staff(now)
+        self._show(now)
+
+    def _staff(self, now: float) -> None:
         if now - self._resized >= _RESIZE_S:
             self._resized = now
             self._follow_cluster()
         self._feed_starved(now)
         self._dismiss_spare()
-        self._show(now)
 
     def _dismiss_spare(self) -> None:
         """Let workers go that no more work can reach, so that later pools have their memory."""
@@ -270,7 +286,7 @@ class Engine(Generic[ItemT, ResultT]):
 
         After a node was lost, the replacements of its workers may have taken all the room that is left.
         """
-        self._progress.waiting = {}
+        before, self._progress.waiting = self._progress.waiting, {}
         for pool in self._pools:
             name = pool.spec.name
             if pool.living or pool.doubted or pool.unheard or not pool.queued:
@@ -278,9 +294,9 @@ class Engine(Generic[ItemT, ResultT]):
                 continue
             since = self._starved.setdefault(name, now)
             lacking = self._lacking(pool.spec.needs)
-            told = pool.gpus.fault or lacking or "it is loading its models, or other jobs use the cluster"
+            told = pool.gpus.fault or lacking or _LOADING
             if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
-                self._progress.waiting[name] = told
+                self._say_waiting(name, told, before)
             if now - since >= self._wait_s:
                 raise UserError(
                     f"no {name} worker could start within {self._wait_s:g} s: {told}; fix this, then run the same "
@@ -292,6 +308,11 @@ class Engine(Generic[ItemT, ResultT]):
                 logger.warning("stopping a %s worker to make room for a %s worker: %s", donor.spec.name, name, told)
                 donor.resize(donor.living - 1)
                 self._starved[name] = now
+
+    def _say_waiting(self, pool: str, told: str, before: Mapping[str, str]) -> None:
+        self._progress.waiting[pool] = told
+        if told != before.get(pool):
+            logger.info("no %s worker yet: %s", pool, told, extra={"stage": pool})
 
     def _lacking(self, needs: Mapping[str, float]) -> str | None:
         """Say which resource is too scarce for all workers, including those that are starting. None if there is enough."""
@@ -310,15 +331,18 @@ class Engine(Generic[ItemT, ResultT]):
         If no block is open, the next one is always opened.
         """
         first = self._pools[0]
-        while not self._all_opened and first.wants_jobs:
-            held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
-            if self._open and held * self._item_mib >= self._held_mib:
-                return
+        while not self._all_opened and first.wants_jobs and self._has_room():
             following = next(self._blocks, None)
             if following is None:
                 self._all_opened = True
                 return
             first.queue.extend(self._jobs(*following))
+
+    def _has_room(self) -> bool:
+        if self._pause.is_on and self._complete:  # blocks without payloads would pile up for hours
+            return False
+        held = sum(block.held for block in [*self._open.values(), *self._writing.values()])
+        return not self._open or held * self._item_mib < self._held_mib
 
     def _jobs(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
@@ -349,9 +373,12 @@ class Engine(Generic[ItemT, ResultT]):
         job = worker.job
         assert job is not None
         try:
-            returned = worker.returned(ref)
+            returned = self._collect(worker, ref)
         except RayError as error:
-            if lost_object(error):
+            if pool._pause.begin(error):
+                pool.keep(worker)
+                pool.queue.appendleft(job)
+            elif lost_object(error):
                 # The node that held the payload is gone; neither the item nor the worker is to blame.
                 pool.keep(worker)
                 if not job.stale:
@@ -377,6 +404,9 @@ class Engine(Generic[ItemT, ResultT]):
                 self._pools[part.pool].queue.append(part)
             else:
                 self._decide(part, result, payload if verdict.passed else None)
+
+    def _collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
+        return worker.returned(ref)
 
     def _parts(self, job: Job[ItemT, ResultT], count: int) -> list[Job[ItemT, ResultT]]:
         """Return the jobs that continue from a result: this one and, after the first pool, one for each further part."""
@@ -415,8 +445,7 @@ class Engine(Generic[ItemT, ResultT]):
         elif isinstance(error, RayTaskError):
             kind = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
-            alive = {node["NodeID"] for node in ray.nodes() if node["Alive"]}
-            kind = "NodeLost" if error.preempted or worker.node not in alive else kind
+            kind = "NodeLost" if error.preempted or worker.node not in list_nodes() else kind
         self._lost(pool, worker, kind, told)
 
     def _lost(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], error: str, told: str) -> None:
@@ -428,6 +457,9 @@ class Engine(Generic[ItemT, ResultT]):
             *("the %s worker of %s was lost (%s): %s", name, self._procedure.name(job.case.item), error, told),
             extra=self._extra(job, name, error) | {"node": worker.node},
         )
+        if error == "NodeLost":  # or the job would go from one dead worker to the next, and be blamed for it
+            alive = list_nodes().keys() - {worker.node}
+            pool._kill_idle([other for other in pool.idle if other.node not in alive])
         of_gpu = error == GpuError.__name__
         pool.suspect_gpu(worker, told, certain=of_gpu)
         job.failed_on.append(worker.gpu)
@@ -486,22 +518,30 @@ class Engine(Generic[ItemT, ResultT]):
         """Return what an item is counted as, which depends on its first part."""
         return self._procedure.verdict(case.results[0]).label
 
+    def _may_write(self) -> bool:
+        return len(self._writing) < _WRITERS_PER_NODE * self._nodes and not self._pause.left_s
+
     def _write_complete(self) -> None:
-        while self._complete and len(self._writing) < _WRITERS_PER_NODE * self._nodes:
+        while self._complete and self._may_write():
             block = self._complete.popleft()
             del self._open[block.number]
             results = [case.results[part] for case in block.cases for part in sorted(case.results)]
             payloads = [case.payloads[part] for case in block.cases for part in sorted(case.payloads)]
             if (task := self._procedure.write(block.number, results, payloads)) is not None:
-                self._writing[task] = block
+                self._writing[task], self._write_began[block.number] = block, time.monotonic()
             else:
                 self._committed(block.number, None)
 
     def _written(self, ref: ray.ObjectRef) -> None:
         block = self._writing.pop(ref)
+        began = self._write_began.pop(block.number)
         try:
             told = ray.get(ref)
         except RayError as error:
+            if self._pause.begin(error):
+                self._open[block.number] = block
+                self._complete.appendleft(block)
+                return
             if not lost_object(error):
                 raise UserError(
                     f"cannot write block {block.number} to {self._where}: {reason(error)}; "
@@ -513,6 +553,7 @@ class Engine(Generic[ItemT, ResultT]):
                 self._progress.outcomes[self._label(case)] -= 1
             self._pools[0].queue.extendleft(reversed(self._jobs(block.number, [case.item for case in block.cases])))
             return
+        self._pause.end(began)
         self._committed(block.number, told)
 
     def _committed(self, block: int, told: Any) -> None:
@@ -535,6 +576,15 @@ class Engine(Generic[ItemT, ResultT]):
         progress.pace.note(progress.decided, now)
         progress._footage_pace.note(progress._decided_s, now)
         self._report(progress)
+
+
+def _wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:
+    """A call that ends within a tick, if any, and the others."""
+    if not calls:
+        time.sleep(_TICK_S)
+        return [], []
+    ended, others = ray.wait(calls, num_returns=1, timeout=_TICK_S)
+    return ended, others
 
 
 def _count_nodes() -> int:

@@ -1,8 +1,8 @@
 """The metrics that a run reports to Prometheus through Ray, and how its driver updates them.
 
-Ray has an endpoint on each node that ``ray start`` started. Only the driver reports, because it sees every result. So no
-counts are lost when a worker dies. Counters start at 0 with each driver: a resumed run counts only the clips that it decides
-itself.
+Ray has an endpoint on each node that ``ray start`` started. No worker reports, so no counts are lost when one dies. On a
+cluster, the seconds of steps and of footage come from each node's engine, and all else from the driver. Counters start at 0
+with each driver: a resumed run counts only the clips that it decides itself.
 """
 
 from collections.abc import Iterator, Mapping

@@ -6,8 +6,8 @@ A worker is replaced when it is lost, misses its deadline, has processed a set n
 
 import math
 import time
-from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from logging import getLogger
 from typing import Any, Generic
@@ -19,6 +19,8 @@ from faceloom.errors import UserError
 from faceloom.runtime._affinity import Affinity
 from faceloom.runtime._gpus import GpuHealth, GpuPlace, whereabouts
 from faceloom.runtime._keepers import find_kept
+from faceloom.runtime._pause import Pause
+from faceloom.runtime._placing import preferring
 from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
@@ -29,8 +31,14 @@ _DOOMED = 20
 _FAILED_STARTS = 3
 _LOST_STARTS = 12
 _CLOSING_S = 5.0
+_PROMISED_S = 60.0
+"""A job waits this long for a fresh worker. Ray may have no room for that one, or give the room to another."""
 _AHEAD, _AHEAD_PER_WORKER = 4096, 16
 """So many jobs may wait for their nodes while work is sought for the others."""
+
+
+class _CannotStaff(UserError):
+    """A pool gets no workers. Other nodes may not have the same fault."""
 
 
 @dataclass(frozen=True)
@@ -111,6 +119,8 @@ class Worker(Generic[ItemT, ResultT]):
     allowance: ray.ObjectRef | None = None
     stream: ray.ObjectRefGenerator | None = None
     gpu: GpuPlace | None = None
+    seat: str | None = None
+    """The node that was preferred for it."""
 
     def returned(self, ref: ray.ObjectRef) -> Any:
         """The result of its call ``ref``, which has ended. ``payloads`` are then known. Raises the errors of ``ray.get``."""
@@ -125,8 +135,8 @@ class Worker(Generic[ItemT, ResultT]):
 class Pool(Generic[ItemT, ResultT]):
     """The workers of one pool: idle, busy with one job, starting, or in doubt. ``target`` is how many there should be.
 
-    A job whose worker was lost waits for the replacement, so that a fresh worker tries it; on GPUs, it goes to another GPU
-    if it can. While ``on_demand`` is true, a worker starts only when a job waits for it.
+    A job whose worker was lost goes to any free worker; on GPUs, to another GPU if it can. If the job may be to blame, it
+    first waits a minute for a fresh worker. While ``on_demand`` is true, a worker starts only when a job waits for it.
     """
 
     def __init__(self, spec: PoolSpec[ItemT, ResultT], on_demand: bool = False) -> None:
@@ -144,6 +154,9 @@ class Pool(Generic[ItemT, ResultT]):
         self._benched: list[Worker[ItemT, ResultT]] = []
         """They only occupy bad GPUs, and do not count as workers."""
         self._affinity: Affinity[Job[ItemT, ResultT]] = Affinity(find_kept() if spec.source else {})
+        self._pause = Pause()
+        self._seats: Mapping[str, int] = {}
+        self._given_up: set[str] = set()
         self._failed_starts = 0
         self._lost_starts = 0
         self._failures_in_row = 0
@@ -184,6 +197,8 @@ class Pool(Generic[ItemT, ResultT]):
 
     def dispatch(self) -> None:
         """Give queued jobs to idle workers, and start workers for the other jobs as far as there is room."""
+        if self._pause.left_s:
+            return
         if self._affinity.waiting:
             self.idle = [worker for worker in self.idle if not self._take_waiting(worker)]
         postponed = []
@@ -209,7 +224,11 @@ class Pool(Generic[ItemT, ResultT]):
             self.dispatch()
 
     def release_stranded(self, now: float) -> None:
-        """Queue the jobs again that wait for a node without workers."""
+        """Queue the jobs again that wait for a worker that does not start, or for a node without workers."""
+        for worker in self.starting.values():
+            if worker.job is not None and now - worker.since >= _PROMISED_S:
+                self.queue.appendleft(worker.job)
+                worker.job = None
         if self.spec.source is not None:
             staffed = {worker.node for worker in (*self.idle, *self.busy.values())}
             self.queue.extendleft(reversed(self._affinity.release(staffed, now)))
@@ -240,7 +259,7 @@ class Pool(Generic[ItemT, ResultT]):
             )
             if self._failed_starts >= _FAILED_STARTS or self._lost_starts >= _LOST_STARTS:
                 if not self.living and not self.starting:
-                    raise UserError(f"{name} workers cannot start: {reason(error)}") from None
+                    raise _CannotStaff(f"{name} workers cannot start: {reason(error)}") from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
             return
@@ -261,6 +280,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def release(self, worker: Worker[ItemT, ResultT], verdict: Verdict) -> None:
         """Take a worker back after its item, or replace it."""
+        self._pause.end(worker.since)
         if verdict.suspicion is not None:
             self._close([worker])
             self.count_failure(verdict.suspicion)
@@ -268,7 +288,7 @@ class Pool(Generic[ItemT, ResultT]):
             return
         self._failures_in_row = 0
         self.gpus.worked(worker.gpu)
-        if verdict.worn or worker.served == self.spec.recycle_after:
+        if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
             self.recycled += 1
             cause = "it uses too much memory" if verdict.worn else f"it has processed {worker.served} clips"
@@ -281,7 +301,7 @@ class Pool(Generic[ItemT, ResultT]):
     def keep(self, worker: Worker[ItemT, ResultT]) -> None:
         """Let a worker wait for its next job, or stop it if the pool has enough workers."""
         worker.job, worker.payloads = None, []
-        if self.size < self.target:
+        if self.size < self.target and worker.seat not in self._given_up:
             self.idle.append(worker)
         else:
             self._close([worker])
@@ -304,12 +324,12 @@ class Pool(Generic[ItemT, ResultT]):
             self.gpus.failed(worker.gpu, told)
 
     def replace(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT] | None) -> None:
-        """Start another worker in place of this one. It gets ``job`` first, unless it may get the same GPU."""
+        """Start another worker in place of this one. It gets a suspected ``job`` first, unless it may get the same GPU."""
         # It may be unreachable rather than dead, and would then keep its CPU.
         ray.kill(worker.actor)
         if job is None:
             self._grow()
-        elif self.size < self.target and worker.gpu is None:
+        elif job.losses and self.size < self.target and worker.gpu is None:
             self._start(job)
         else:
             self.queue.appendleft(job)
@@ -348,9 +368,26 @@ class Pool(Generic[ItemT, ResultT]):
 
     def stop(self) -> None:
         """Kill all workers."""
-        everyone = [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
+        self._pause.end()
         self._close(self.idle)
-        for worker in (*everyone, *self._benched):
+        for worker in (*self._list_workers(), *self._benched):
+            ray.kill(worker.actor)
+
+    def _list_workers(self) -> list[Worker[ItemT, ResultT]]:
+        return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
+
+    def _reseat(self, seats: Mapping[str, int], *, vacate: bool) -> None:
+        """Have up to so many workers for each node, and always one. With ``vacate``, workers leave the other nodes."""
+        if vacate:
+            self._given_up = self._given_up.union(self._seats).difference(seats)
+            self._close(leaving := [worker for worker in self.idle if worker.seat in self._given_up])
+            self._kill_idle(leaving)
+        self._seats = seats
+        self.resize(sum(seats.values()))
+
+    def _kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
+        for worker in workers:
+            self.idle.remove(worker)
             ray.kill(worker.actor)
 
     def _source_of(self, job: Job[ItemT, ResultT]) -> str | None:
@@ -398,7 +435,7 @@ class Pool(Generic[ItemT, ResultT]):
         gpus = {node["NodeID"]: node["Resources"].get("GPU", 0.0) for node in ray.nodes() if node["Alive"]}
         bad = {each.gpu for each in self._benched if each.node in gpus and self.gpus.is_bad(each.gpu)}
         if not self.living and sum(len(gpu.ids) for gpu in bad if gpu) >= sum(gpus.values()):
-            raise UserError(
+            raise _CannotStaff(
                 f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix it, or if it is full, end other "
                 "programs or use fewer workers; then run the same command again"
             )
@@ -413,11 +450,21 @@ class Pool(Generic[ItemT, ResultT]):
             self._start(None)
 
     def _is_behind(self) -> bool:
+        if self._seats and not self.size:
+            return True
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
-        actor = self.spec.create()
-        self.starting[actor.__ray_call__.remote(whereabouts)] = Worker(actor, job=job)
+        with preferring(seat := self._choose_seat()):
+            actor = self.spec.create()
+        worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
+        self.starting[actor.__ray_call__.remote(whereabouts)] = worker
+
+    def _choose_seat(self) -> str | None:
+        if len(self._seats) < 2:
+            return next(iter(self._seats), None)
+        taken = Counter(worker.seat for worker in self._list_workers())
+        return min(self._seats, key=lambda node: taken[node] / self._seats[node])
 
     def _submit(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT]) -> None:
         spec = self.spec

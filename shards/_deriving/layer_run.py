@@ -7,11 +7,13 @@ ledger fragment, which commits the part. :mod:`faceloom.runtime.engine` handles 
 import hashlib
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 import ray
 
 from faceloom.errors import UserError
+from faceloom.runtime._dealing.crew import make_deputy
+from faceloom.runtime._placing import place
 from faceloom.runtime._runner import Runner, unwritable
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
@@ -81,8 +83,13 @@ class LayerRunner(Runner[BaseSample, Encoded], Generic[PlanT]):
         return Encoded(sample.clip_id, failure)
 
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
-        root, record = str(self._plan.dataset.absolute()), self._plan.record
-        return _write_part_task.remote(root, record.layer, part, results, payloads, record.run)
+        root, record = str(self._output.absolute()), self._plan.record
+        return place(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
+
+    def _make_deputy(self) -> Self:
+        deputy = make_deputy(self)
+        deputy._output = self._output.absolute()
+        return deputy
 
     @abstractmethod
     def _engine(self) -> Engine[BaseSample, Encoded]:

@@ -62,4 +62,4 @@ def test_nor_does_the_plan_of_curate(run, footage, tmp_path):
 
 def test_a_plan_without_flow_has_no_flow_workers(run, footage, tmp_path):
     told = run("build", footage, "--for", "musubi", "--out", tmp_path / "out", "--plan")[1]
-    assert " finishing on CPUs" in told
+    assert " face (the cluster has" in told

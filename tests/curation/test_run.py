@@ -123,7 +123,7 @@ def test_a_clip_has_one_signature_if_any_of_its_windows_has_a_sample() -> None:
     assert list_signatures(decisions) == {LONG.clip_id: signature}
 
 
-@pytest.mark.parametrize(("model", "name"), [("none", "finishing"), ("raft-small", "flow")])
+@pytest.mark.parametrize(("model", "name"), [("none", "token"), ("raft-small", "flow")])
 def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: str, name: str) -> None:
     plan = Mock(out=tmp_path, record=record_of(2), done=frozenset())
     plan.config.flow.model = model

@@ -6,22 +6,26 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import ray
 from ray.exceptions import ObjectLostError
 
+from faceloom.runtime._dealing.dealer import Dealer
+from faceloom.runtime._placing import place
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
+from faceloom.storage._outage import OutageError
 
 
 @dataclass(frozen=True)
 class Item:
     """``orders`` by stage: die, die once, no memory once, fail, bad file, late, hang, hang once, on three nodes, wear,
-    lost once; with "second 1", of a part."""
+    lost once, outage once; with "second 1", of a part."""
 
     name: str
     orders: dict[str, str] = field(default_factory=dict)
@@ -77,6 +81,8 @@ class Worker:
             raise MemoryError
         if order == "lost once" and not again:
             raise ObjectLostError("ab" * 28, None, "")
+        if order == "outage once" and not again:
+            raise OutageError("503")
         hangs = order == "hang" or (order == "hang once" and not again)
         if hangs or order == "late":
             (self._notes / f"sleeps {item.name}").touch()
@@ -115,6 +121,9 @@ def _commit(notes: Path, block: int, results: list[Result], payloads: list[ray.O
     if lost.exists():
         lost.unlink()
         raise ObjectLostError("ab" * 28, None, "")
+    if (outage := notes / "outage once").exists():
+        outage.unlink()
+        raise OutageError("503")
     if (notes / "write slowly").exists():
         time.sleep(0.3)
     names = [f"{r.name}:{r.error}" for r in results]
@@ -125,7 +134,7 @@ class Chain:
     """The procedure, and what it saw."""
 
     def __init__(self, notes: Path) -> None:
-        self.notes = notes
+        self.notes, self.progress = notes, Progress(0)
         self.told: list[tuple[str, str]] = []
         self.blocks: list[tuple[int, int]] = []
 
@@ -153,7 +162,10 @@ class Chain:
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)
 
     def write(self, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
-        return _commit.remote(self.notes, block, results, payloads)
+        return place(_commit).remote(self.notes, block, results, payloads)
+
+    def _reopen(self, block: int) -> None:
+        (self.notes / f"reopened {block}").touch()
 
     def block(self, number: int) -> str:
         return (self.notes / f"block {number}").read_text()
@@ -176,6 +188,7 @@ def run(
     sizes: Callable[[Mapping[str, float]], Sequence[int]] | None = None,
     wait_s: float = 120.0,
     streams: bool = False,
+    deals: bool = False,
     **options: Any,
 ) -> Progress:
     """Have the chain done by ``workers`` in each stage, or by stage.
@@ -185,7 +198,7 @@ def run(
 
     def stage(name: str) -> PoolSpec[Item, Result]:
         def create() -> Any:
-            return ray.remote(Worker).options(num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(name, chain.notes)
+            return place(ray.remote(Worker), num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(name, chain.notes)
 
         asked = {"CPU": 0.5, "GPU": 0.0, **(needs or {}).get(name, {})}
         own: dict[str, Any] = {"needs": asked, **options}
@@ -206,7 +219,7 @@ def run(
         return PoolSpec(name, count, create, lambda actor, *call: actor.do.options(num_returns=2).remote(*call), **own)
 
     progress = Progress(clips=sum(map(len, blocks)))
-    Engine(
+    (partial(Dealer, deputy=lambda: chain) if deals else Engine)(
         chain,
         [stage(name) for name in stages],
         source or iter(list(enumerate(blocks))),

@@ -23,6 +23,7 @@ from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
 from faceloom.storage import _kept_copies, transfers
+from faceloom.storage._outage import OutageError
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.clusters import add_node
@@ -478,3 +479,30 @@ def test_a_healthy_start_is_not_reported_as_waiting(chain: Chain) -> None:
     run(chain, [Item("a")], report=lambda progress: seen.append(dict(progress.waiting)))
     assert seen
     assert not any(seen)
+
+
+@pytest.mark.parametrize("streams", [False, True])
+def test_an_outage_is_no_verdict_and_costs_no_worker(chain, streams):
+    (chain.notes / "outage once").touch()
+    progress = run(chain, [Item("a", {"work 0": "outage once"})], most=1, streams=streams)
+    first, second = chain.processes("work", "a0")
+    assert (chain.block(0), first, progress.losses) == ("['a0:None'] [['a0']]", second, {})
+
+
+def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path, monkeypatch):
+    checks = []
+    monkeypatch.setattr("faceloom.runtime._task_queue._check_held", lambda: checks.append(1))
+
+    def work(number):
+        if number % 2 and not (tried := tmp_path / str(number)).exists():
+            tried.touch()
+            raise OutageError("503")
+        return number
+
+    assert (list(map_tasks(work, range(6), None)), len(checks)) == ([0, 1, 2, 3, 4, 5], 9)
+
+
+def test_an_item_does_not_wait_for_a_fresh_worker_that_has_no_room(chain, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime.pool._PROMISED_S", 0.5)
+    items, needs = [Item("a", {"work": "die once"}), Item("b")], {"work": {"CPU": ray.cluster_resources()["CPU"]}}
+    assert run(chain, items, workers=2, needs=needs).outcomes == {"made": 2}

@@ -7,9 +7,11 @@ from unittest.mock import patch
 
 import pytest
 import ray
+from ray.autoscaler.v2.sdk import get_cluster_status
 from ray.cluster_utils import Cluster
 
 from bench.fuzz_parsers import pack_tar
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
 from faceloom.storage._archives.index import read_index
@@ -150,3 +152,45 @@ def test_an_index_is_taken_from_the_node_that_made_it(cluster: Cluster, tmp_path
     ray.get(ray.remote(lambda: read_index(f"{tmp_path}/a.tar").kind).remote())
     with patch("tempfile.tempdir", str(tmp_path)), patch("faceloom.storage._archives.index.write_index", None):
         assert location(f"{tmp_path}/a.tar!/a").read_bytes() == b"one"
+
+
+def test_crews_do_the_blocks_and_those_of_a_lost_node_are_dealt_again(cluster, tmp_path, caplog):
+    chain, first = Chain(tmp_path), add_node(cluster, 1)
+    add_node(cluster, 0, num_gpus=1)
+    blocks = [[Item("a"), Item("b", {"face 0": "hang once"})], [Item("c", {"flow 0": "die once"})], [Item("d")], []]
+
+    def replace_node():
+        wait_for((tmp_path / "sleeps b").exists, 120)
+        add_node(cluster, 1)
+        cluster.remove_node(first, allow_graceful=False)
+
+    options = {"stages": ("face", "flow"), "needs": {"flow": {"CPU": 0, "GPU": 1}}, "most": 1, "streams": True}
+    progress = _meanwhile(lambda: run(chain, *blocks, deals=True, **options), replace_node)
+
+    assert chain.block(0) == "['a0:None', 'b0:None'] [['a0', 'a0'], ['b0', 'b0']]"
+    assert (progress.decided, progress.outcomes, progress.blocks_committed) == (4, {"made": 4}, 4)
+    assert chain.told == [], "the driver has seen no item"
+    assert (tmp_path / "reopened 0").exists()
+    assert [line.clip_id for line in caplog.records if "flow worker of c was lost" in line.message] == ["id of c"]
+
+
+def test_long_tasks_ask_for_nodes_and_move_there(cluster, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime._task_queue._WORTH_A_NODE_S", 0.01)
+    monkeypatch.setattr("faceloom.runtime._task_queue._LOOK_S", 0.2)
+
+    def work(number):
+        (tmp_path / str(number)).touch()
+        wait_for((tmp_path / "4").exists if number == 0 else lambda: True, 90)
+        return ray.get_runtime_context().get_node_id()
+
+    def list_demand():
+        asked = get_cluster_status(cluster.address).resource_demands.ray_task_actor_demand
+        return [(each.bundle, each.count) for demand in asked for each in demand.bundles_by_count if each.bundle]
+
+    def scale_up():
+        wait_for(lambda: list_demand() == [({"CPU": 1}, 4)], 60)
+        add_node(cluster, 2)
+
+    head, *others = _meanwhile(lambda: list(map_tasks(work, range(5), None)), scale_up)
+    assert head not in others
+    wait_for(lambda: not list_demand(), 60)

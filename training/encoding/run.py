@@ -5,6 +5,7 @@ from functools import partial
 
 import ray
 
+from faceloom.runtime._placing import place
 from faceloom.runtime.engine import Engine
 from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
 from faceloom.shards._deriving.layer_work import BaseSample, Encoded
@@ -26,7 +27,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
         return self._one_pool(
             "encoder",
             plan.blocks_left(),
-            lambda: EncodeWorker.options(num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),
+            lambda: place(EncodeWorker, num_cpus=run.cpus, num_gpus=run.gpus).remote(*arguments),
             "encode",
             run,
             partial(pool_size, run),
@@ -34,4 +35,5 @@ class EncodeRunner(LayerRunner[EncodePlan]):
             workers=self._workers,
             item_mib=math.ceil(plan.sample_nbytes / 2**20),
             held_mib=run.held_mib,
+            deputy=self._make_deputy,
         )

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from faceloom.curation._lengths import _READERS, uses_cluster
 from faceloom.curation._pieces import count_block_pieces
-from faceloom.runtime._tasks import _MOST_AT_ONCE
+from faceloom.runtime._task_queue import MOST_AT_ONCE
 from faceloom.runtime.engine import _WRITERS_PER_NODE
 from faceloom.shards._format.storage import _CONNECTIONS
 
@@ -74,7 +74,7 @@ def count_blocks(hours: float, step_s: float = 60.0, *, tokens: bool = False) ->
 
 def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
     """The seconds of each part on so many ``nodes``, which have so many ``cores`` in all."""
-    remote_in, tasks = load.fetched_bytes > 0, min(cores, _MOST_AT_ONCE)
+    remote_in, tasks = load.fetched_bytes > 0, min(cores, MOST_AT_ONCE)
     readers = tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _READERS
     length_s = LENGTH_S_PER_FILE / min(readers, cores) + remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
     # Workers wait for their transfers. The export fetches all sources again, or its clips are stored and read once more.

@@ -53,12 +53,13 @@ def pace_of(
     loads = (work.flow_gpu_s, of_flow), (work.whisper_gpu_s, for_whisper), (gpu_s, of_flow + for_whisper)
     cores = max(hardware.total("CPU"), sizes.face * run.face.cpus + sizes.flow * run.flow.cpus, 1.0)
     face_s, at_once = work.face_s + work.whisper_gpu_s, max(1.0, work.samples)
+    face_s += 0.0 if sizes.flow else work.flow_s
     busy_s = {
         # CUDA keeps a core busy while it waits.
         CORES: (work.face_s + work.flow_s + work.ray_s + gpu_s) / cores,
         GPUS: max((seconds / math.ceil(gpus) for seconds, gpus in loads if seconds), default=0.0),
         FACE: face_s / sizes.face,
-        FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once),
+        FLOW: (work.flow_s + work.flow_gpu_s) / min(sizes.flow, at_once) if sizes.flow else 0.0,
         MEASURE: work.whisper_gpu_s / sizes.measure if sizes.measure else 0.0,
         LONGEST: face_s * footage.longest_s / footage.seconds,
         **overhead.busy_s,

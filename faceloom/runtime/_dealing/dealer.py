@@ -1,0 +1,284 @@
+"""The driver's part on a cluster: it starts a crew on each node that has room for the first pool, and deals out blocks.
+
+A crew asks for a block when its workers run out of items. The blocks of a lost crew are dealt again. With fewer blocks than
+nodes, or fewer workers of a later pool, a crew has the workers of several nodes.
+
+The driver runs the engine itself where crews are of no use: on one node, for a few blocks, when no crew gets its workers,
+and for a block with which several crews were lost.
+"""
+
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from logging import getLogger
+from typing import Any, cast
+
+import ray
+from ray.exceptions import RayError, RayTaskError
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from faceloom.errors import UserError
+from faceloom.host._plural import counted
+from faceloom.host._waiting import set_waiting
+from faceloom.runtime._dealing.crew import TURN_S, Brief, Crew, Delegable, Orders, Report
+from faceloom.runtime._dealing.deck import Dealt, Deck
+from faceloom.runtime._dealing.shares import Share, divide_seats, find_seats
+from faceloom.runtime._dealing.totals import add_counts, drop_open, sum_states
+from faceloom.runtime._placing import Demand, Resources, list_nodes
+from faceloom.runtime.blocks import ItemT, ResultT
+from faceloom.runtime.engine import (
+    _LOADING,
+    _LOADING_S,
+    _RESIZE_S,
+    _SLOW_START_S,
+    _TICK_S,
+    _WRITTEN_S,
+    Engine,
+    _wait_for_any,
+)
+from faceloom.runtime.lease import _check_held
+from faceloom.runtime.pool import _CannotStaff
+from faceloom.runtime.ray_errors import reason
+from faceloom.storage.transfers import current
+
+logger = getLogger("faceloom.engine")
+
+_FEW_BLOCKS = 4
+_PATIENCE_S = 600.0
+"""For a crew to answer, and for any crew to have its workers. The driver then works alone for as long."""
+_STRIKES = 3
+_BARRED_S = 1800.0
+"""A node is left alone this long after its workers could not start, or after three crews in a row have died there."""
+_CREW: Any = ray.remote(Crew)
+
+
+@dataclass(eq=False)
+class _Hand:
+    """A crew as the driver knows it."""
+
+    home: str
+    actor: Any
+    staffed_at: float
+    called_at: float = 0.0
+    share: Share = ()
+    blocks: dict[int, list[Any]] = field(default_factory=dict)
+    last: Report | None = None
+
+    @property
+    def is_staffed(self) -> bool:
+        return self.last is not None and all(self.last.progress.workers.values())
+
+
+class Dealer(Engine[ItemT, ResultT]):
+    """An engine that leaves its blocks to crews where it can. They get the procedure that ``deputy`` makes."""
+
+    def __init__(self, procedure: Delegable, *arguments: Any, deputy: Callable[[], Delegable], **options: Any) -> None:
+        super().__init__(procedure, *arguments, **options)
+        self._deputy, self._deck, self._demand = deputy, Deck(self._blocks), Demand()
+        self._hands: dict[str, _Hand] = {}
+        self._turns: dict[ray.ObjectRef, _Hand] = {}
+        self._leaving: dict[ray.ObjectRef, _Hand] = {}
+        self._cluster: dict[str, Resources] = {}
+        self._seats: Share = ()
+        self._strikes: Counter[str] = Counter()
+        self._barred_until: dict[str, float] = {}
+        self._alone_until = -math.inf
+        self._shortage: str | None = None
+
+    def run(self) -> None:
+        """As :meth:`Engine.run`."""
+        while True:
+            if not self._pools and self._can_deal():
+                self._deal()
+                self._alone_until = time.monotonic() + _PATIENCE_S
+            else:
+                self._blocks, self._all_opened = self._draw_own(), False
+                super().run()
+                self._pools = []
+            if not self._deck.count(1) and not self._deck.suspects:
+                return
+
+    def _can_deal(self) -> bool:
+        if time.monotonic() < self._alone_until:
+            return False
+        self._survey()
+        return len(self._cluster) > 1 and all(self._seats) and self._deck.count(_FEW_BLOCKS) == _FEW_BLOCKS
+
+    def _draw_own(self) -> Iterator[Dealt]:
+        """The blocks for the driver's own engine. They end when crews can take over."""
+        while self._deck.suspects:
+            yield self._deck.suspects.pop()
+        while (block := self._deck.draw()) is not None:
+            yield block
+            if self._nodes > 1 and self._can_deal():
+                return
+
+    def _survey(self) -> None:
+        """Find the sizes of the pools and their seats, for the cluster as it is now."""
+        before, self._cluster = self._cluster, list_nodes()
+        if before and before != self._cluster and self._sizes is not None:
+            with suppress(UserError):  # too little is left; the old sizes are asked for
+                sizes = self._sizes(ray.cluster_resources())
+                self._specs = [replace(spec, workers=size) for spec, size in zip(self._specs, sizes, strict=True)]
+        needs, sizes = [spec.needs for spec in self._specs], [spec.workers for spec in self._specs]
+        self._seats = find_seats(self._cluster, needs, sizes)
+
+    def _deal(self) -> None:
+        """Deal until no block is left, or no crew gets its workers."""
+        brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
+        now = staffed_at = time.monotonic()
+        self._resized = -math.inf
+        try:
+            while self._deck.count(1) or any(hand.blocks for hand in self._hands.values()):
+                if any(hand.is_staffed for hand in self._hands.values()):
+                    staffed_at = now
+                if now - self._resized >= _RESIZE_S or not self._hands:
+                    self._resized = now
+                    self._relieve_stuck(now, others_work=staffed_at == now)
+                    self._regroup(brief, now)
+                if not self._hands or now - staffed_at >= min(_PATIENCE_S, self._wait_s):
+                    return
+                self._give_turns()
+                if now - self._ticked >= _TICK_S:
+                    self._ticked = now
+                    self._show_crews(now - staffed_at)
+                ended, others = _wait_for_any([*self._turns, *self._leaving])
+                now = time.monotonic()
+                for call in ended + ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ended:
+                    self._hear(call, now)
+            self._show_crews(0.0)
+        finally:
+            self._disband()
+
+    def _regroup(self, brief: ray.ObjectRef, now: float) -> None:
+        """Start the crews that can have blocks and workers, and divide the seats among all."""
+        self._survey()
+        self._ask_for_lacking()
+        usable = {node: count for node, count in self._seats[0].items() if self._barred_until.get(node, now) <= now}
+        blocks = self._deck.count(len(usable)) + sum(bool(hand.blocks) for hand in self._hands.values())
+        wanted = min([blocks, *(sum(later.values()) for later in self._seats[1:])])
+        vacant = sorted(usable.keys() - self._hands.keys(), key=lambda node: (-usable[node], node))
+        for node in vacant[: max(0, wanted - len(self._hands))]:
+            there = NodeAffinitySchedulingStrategy(node, soft=False)
+            self._hands[node] = _Hand(
+                node, _CREW.options(num_cpus=0, scheduling_strategy=there).remote(brief, node), now
+            )
+        if shares := {home: hand.share for home, hand in self._hands.items()}:
+            for home, share in divide_seats([usable, *self._seats[1:]], shares).items():
+                self._hands[home].share = share
+
+    def _ask_for_lacking(self) -> None:
+        counts = [spec.workers - sum(seats.values()) for spec, seats in zip(self._specs, self._seats, strict=True)]
+        lacking = [(spec, count) for spec, count in zip(self._specs, counts, strict=True) if count]
+        self._demand.ask([(spec.needs, count) for spec, count in lacking if self._deck.count(1)], self._cluster)
+        told = " and ".join(f"{count} of {counted(spec.workers, f'{spec.name} worker')}" for spec, count in lacking)
+        shortage = f"waiting for nodes: the cluster has no room for {told}" if lacking else None
+        if shortage and shortage != self._shortage:
+            logger.info(shortage)
+        set_waiting(self, shortage)
+        self._shortage = shortage
+
+    def _relieve_stuck(self, now: float, *, others_work: bool) -> None:
+        silent = [hand for hand in self._turns.values() if now - hand.called_at >= _PATIENCE_S]
+        for hand in list(self._hands.values()):
+            if hand in silent:
+                self._lose(hand, f"it did not respond for {_PATIENCE_S:g} s")
+            elif others_work and hand.blocks and now - hand.staffed_at >= _LOADING_S and not hand.is_staffed:
+                self._lose(hand, f"one of its pools has had no worker for {_LOADING_S:g} s")
+
+    def _give_turns(self) -> None:
+        working = set(self._turns.values())
+        for hand in [hand for hand in self._hands.values() if hand not in working]:
+            if (block := self._deck.draw() if hand.last and hand.last.wants_block else None) is not None:
+                hand.blocks[block[0]] = block[1]
+            has_more = bool(self._deck.count(1))
+            if not hand.blocks and not has_more:  # its nodes go to the crews that still have work
+                self._leaving[hand.actor.leave.remote()] = self._remove(hand)
+                continue
+            held_mib = self._held_mib * sum(hand.share[0].values()) / max(1, sum(self._seats[0].values()))
+            orders = Orders(hand.share, held_mib, block, block is not None and block[0] in self._deck.losses, has_more)
+            _check_held()
+            hand.called_at = time.monotonic()
+            self._turns[hand.actor.take_turn.remote(orders)] = hand
+
+    def _hear(self, call: ray.ObjectRef, now: float) -> None:
+        if call in self._leaving:
+            ray.kill(self._leaving.pop(call).actor)
+            return
+        hand = self._turns.pop(call)
+        try:
+            report: Report = ray.get(call)
+        except RayTaskError:
+            raise
+        except RayError as error:
+            self._lose(hand, reason(error))
+            return
+        for line in report.log:
+            if (own := getLogger(line.name)).isEnabledFor(line.levelno):
+                own.handle(line)
+        add_counts(self._progress, hand.last, report)
+        if hand.is_staffed:
+            hand.staffed_at = now
+        hand.last = report
+        for block, told in report.committed:
+            del hand.blocks[block], self._strikes[hand.home]
+            self._procedure.committed(block, told)
+        if isinstance(report.error, _CannotStaff):
+            self._lose(hand, str(report.error), strikes=_STRIKES)
+        elif report.error is not None:
+            raise report.error
+
+    def _lose(self, hand: _Hand, told: str, strikes: int = 1) -> None:
+        ray.kill(hand.actor)  # its workers and writers end with it
+        again = counted(len(hand.blocks), "block")
+        logger.warning("the work of a node was lost: %s; redoing %s", told, again, extra={"node": hand.home})
+        if hand.last is not None:
+            for pool, busy in hand.last.progress.in_work.items():
+                self._progress.losses += Counter({f"{pool}: NodeLost": busy})
+                self._progress.retries += Counter({pool: busy})
+        self._remove(hand)
+        self._strikes[hand.home] += strikes
+        if self._strikes[hand.home] >= _STRIKES:
+            self._barred_until[hand.home] = time.monotonic() + _BARRED_S
+
+    def _remove(self, hand: _Hand) -> _Hand:
+        """Forget a crew, and take its blocks back."""
+        self._turns = {call: other for call, other in self._turns.items() if other is not hand}
+        self._deck.take_back(hand.blocks.items())
+        for block in hand.blocks:
+            cast(Delegable, self._procedure)._reopen(block)
+        if hand.last is not None:
+            drop_open(self._progress, hand.last)
+        return self._hands.pop(hand.home)
+
+    def _disband(self) -> None:
+        self._demand.withdraw()
+        set_waiting(self, None)
+        set_waiting(self._deck, None)
+        for hand in list(self._hands.values()):
+            if hand.blocks or hand not in self._turns.values():
+                self._leaving[hand.actor.leave.remote()] = hand
+            else:  # it is still starting
+                ray.kill(hand.actor)
+            self._remove(hand)
+        try:
+            if self._leaving:
+                ray.wait(list(self._leaving), num_returns=len(self._leaving), timeout=TURN_S + _WRITTEN_S)
+        finally:
+            while self._leaving:
+                ray.kill(self._leaving.popitem()[1].actor)
+
+    def _show_crews(self, unstaffed_s: float) -> None:
+        progress, reports = self._progress, [hand.last for hand in self._hands.values() if hand.last]
+        sum_states(progress, [spec.name for spec in self._specs], reports)
+        progress.blocks_open = sum(len(hand.blocks) for hand in self._hands.values())
+        before, progress.waiting = progress.waiting, {}
+        for spec, seats in zip(self._specs, self._seats, strict=True):
+            fewest = min((each.progress.workers[spec.name] for each in reports), default=0)
+            if not seats or (unstaffed_s >= _SLOW_START_S and not fewest):
+                self._say_waiting(spec.name, _LOADING if seats else "no node has room for it", before)
+        set_waiting(self._deck, next((line for report in reports for line in report.waiting), None))
+        self._report(progress)

@@ -1,0 +1,74 @@
+"""What Ray is told about nodes: which one an actor or task prefers, and that more are wanted. Ray has the last word."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+import ray
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+Resources = Mapping[str, float]
+
+_preferred: ContextVar[str | None] = ContextVar("preferred node", default=None)
+
+
+def list_nodes() -> dict[str, Resources]:
+    """The resources of each living node, by its id."""
+    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+@contextmanager
+def preferring(node: str | None) -> Iterator[None]:
+    """Let :func:`place` prefer ``node`` during the block."""
+    token = _preferred.set(node)
+    try:
+        yield
+    finally:
+        _preferred.reset(token)
+
+
+def place(remote: Any, **options: Any) -> Any:
+    """``remote.options(**options)`` for the preferred node, if there is one. If that is gone or full, Ray takes another."""
+    if (node := _preferred.get()) is not None:
+        # Ray Serve places its replicas with the same private argument.
+        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=True, _spill_on_unavailable=True)
+    return remote.options(**options) if options else remote
+
+
+class Demand:
+    """Asks the autoscaler for more nodes, with empty tasks that none of the present nodes may run.
+
+    They end with this process. A call of ``request_resources`` would replace the requests of other jobs, and would keep
+    rented nodes up after the driver was killed.
+    """
+
+    def __init__(self) -> None:
+        self._asked: object = None
+        self._tasks: list[ray.ObjectRef] = []
+
+    def ask(self, lacking: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
+        """Ask for room beyond ``nodes``, for so many workers with each of these needs. This replaces the last request."""
+        if (asked := (lacking, sorted(nodes))) == self._asked:
+            return
+        self.withdraw()
+        self._asked, elsewhere = asked, {"ray.io/node-id": f"!in({','.join(nodes)})"}
+        for needs, count in lacking:
+            others = dict(needs)
+            amounts = {"num_cpus": others.pop("CPU", 0), "num_gpus": others.pop("GPU", 0), "resources": others}
+            task = _EMPTY_TASK.options(**amounts, label_selector=elsewhere)
+            self._tasks += [task.remote() for _ in range(count)]
+
+    def withdraw(self) -> None:
+        """Ask for nothing."""
+        for task in self._tasks if ray.is_initialized() else ():
+            ray.cancel(task)
+        self._asked, self._tasks = None, []
+
+
+def _ask_for_room() -> None:
+    """``ray status`` lists it while it is pending."""
+
+
+# By default, Ray would start a new process after each task that has had a GPU.
+_EMPTY_TASK: Any = ray.remote(max_retries=0, max_calls=0)(_ask_for_room)

@@ -1,0 +1,158 @@
+"""The tasks of one call of ``map_tasks`` on a cluster: as many at once on each node as it has CPUs."""
+
+import math
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import ray
+from ray.exceptions import RayError, RayTaskError
+
+from faceloom.errors import UserError
+from faceloom.runtime._pause import Pause, is_outage
+from faceloom.runtime._placing import Demand, list_nodes, place, preferring
+from faceloom.runtime.lease import _check_held
+from faceloom.runtime.ray_errors import lost_object, reason
+from faceloom.storage.transfers import StorageConfig, attempts, current
+
+MOST_AT_ONCE = 2048
+_AHEAD = 64
+"""So many more results may wait in the object store for a slow task before them."""
+_LOOK_S = 5.0
+_WORTH_A_NODE_S = 300.0
+"""A new node takes minutes to start. So a step asks for as many CPUs as it could keep busy for this long."""
+_LOST_NODES = 3
+
+
+@dataclass(eq=False)
+class _Task:
+    item: Any
+    call: Any = None
+    node: str = ""
+    since: float = 0.0
+    lost_nodes: int = 0
+
+
+class TaskQueue:
+    """The arguments are the same as for ``map_tasks``."""
+
+    def __init__(
+        self, function: Callable[[Any], Any], items: Iterator[Any], total: int | None, memory_bytes: int, retries: int
+    ) -> None:
+        self._function, self._new, self._total = ray.put(function), map(_Task, items), total
+        self._memory_bytes, self._retries = memory_bytes, retries
+        self._storage, self._pause, self._demand = current().config, Pause(), Demand()
+        self._in_order: deque[_Task] = deque()
+        self._again: deque[_Task] = deque()
+        self._running: dict[Any, _Task] = {}
+        self._busy: Counter[str] = Counter()
+        self._cpus: dict[str, int] = {}
+        self._most_bytes = self._ended = 0
+        self._spent_s, self._looked = 0.0, -math.inf
+
+    def run(self) -> Iterator[Any]:
+        """Yield the results in order."""
+        try:
+            while self._fill():
+                if not self._has_ended(first := self._in_order[0]):
+                    self._wait()
+                    continue
+                try:
+                    result = ray.get(first.call)
+                except RayError as error:
+                    self._recover(first, error)
+                    continue
+                self._pause.end(self._in_order.popleft().since)
+                yield result
+        finally:
+            self._pause.end()
+            self._demand.withdraw()
+            # No task may write after the caller has given up its lease.
+            for call in self._running if ray.is_initialized() else ():
+                ray.cancel(call, force=True)
+
+    def _has_ended(self, task: _Task) -> bool:
+        return task.call is not None and task.call not in self._running
+
+    def _fill(self) -> bool:
+        """Start as many tasks as there is room for. Returns whether any result is still to come."""
+        if time.monotonic() - self._looked >= _LOOK_S:
+            self._follow_cluster()
+        at_once = min(MOST_AT_ONCE, sum(self._cpus.values()))
+        while len(self._running) < at_once and self._again:
+            self._start(self._again.popleft())
+        while len(self._running) < at_once and len(self._in_order) < at_once + _AHEAD:
+            if (task := next(self._new, None)) is None:
+                break
+            self._in_order.append(task)
+            self._start(task)
+        return bool(self._in_order)
+
+    def _follow_cluster(self) -> None:
+        nodes, self._looked = list_nodes(), time.monotonic()
+        cpus = {node: math.ceil(has["CPU"]) for node, has in nodes.items() if has.get("CPU")}
+        self._cpus = cpus or {next(iter(nodes)): 1}  # a head without CPUs makes a start
+        self._most_bytes = max(int(has.get("memory", 0)) for has in nodes.values())
+        spent_s = self._spent_s + sum(self._looked - task.since for task in self._running.values())
+        started = self._ended + len(self._running)
+        left = max(0, (self._total or 0) - started)
+        wanted = min(MOST_AT_ONCE, left, int(left * spent_s / max(1, started) / _WORTH_A_NODE_S))
+        lacking = 0 if self._pause.is_on else wanted - sum(cpus.values())
+        # A power of two, so that the request rarely changes.
+        self._demand.ask([({"CPU": 1}, 1 << int(math.log2(lacking)))] if lacking > 0 else [], nodes)
+
+    def _start(self, task: _Task) -> None:
+        _check_held()
+        task.node, task.since = min(self._cpus, key=lambda node: self._busy[node] / self._cpus[node]), time.monotonic()
+        memory = min(self._memory_bytes, self._most_bytes)  # a task that fits no node would wait forever
+        with preferring(task.node):
+            placed = place(_TASK, memory=memory, max_retries=self._retries)
+        task.call = placed.remote(self._function, task.item, self._storage)
+        self._running[task.call] = task
+        self._busy[task.node] += 1
+
+    def _wait(self) -> None:
+        ended, others = ray.wait(list(self._running), timeout=_LOOK_S, fetch_local=False)
+        if len(others) >= _AHEAD:  # each wait visits them all
+            ended += ray.wait(others, num_returns=len(others), timeout=0, fetch_local=False)[0]
+        for task in map(self._running.pop, ended):
+            self._busy[task.node] -= 1
+            self._ended += 1
+            self._spent_s += time.monotonic() - task.since
+
+    def _recover(self, task: _Task, error: RayError) -> None:
+        """Start ``task`` again, or raise what its ``error`` means."""
+        if self._pause.begin(error):
+            time.sleep(self._pause.left_s)
+            # Else each task that has met the same outage would wait its turn, and pause again.
+            again = [each for each in self._in_order if self._has_ended(each) and _met_outage(each)]
+        elif isinstance(error, RayTaskError) and not isinstance(error.cause, RayError):
+            raise error.cause if isinstance(error.cause, UserError | OSError) else error from None
+        elif task.lost_nodes < _LOST_NODES and (lost_object(error) or task.node not in list_nodes()):
+            task.lost_nodes, again = task.lost_nodes + 1, [task]
+        else:
+            raise UserError(f"a task on the cluster failed: {reason(error)}; run the same command again") from None
+        self._follow_cluster()
+        self._ended -= len(again)
+        self._again.extendleft(reversed(again))
+        for each in again:
+            each.call = None
+
+
+def _met_outage(task: _Task) -> bool:
+    try:
+        ray.get(task.call)
+    except RayError as error:
+        return is_outage(error)
+    return False
+
+
+def _call(function: Callable[[Any], Any], item: Any, storage: StorageConfig) -> Any:
+    with attempts(storage):
+        return function(item)
+
+
+# It reserves no CPU, because other jobs may hold them all. The number of tasks under way limits the load.
+_TASK: Any = ray.remote(num_cpus=0)(_call)
