@@ -120,7 +120,7 @@ class Progress:
             else None,
             "losses": dict(self.losses),
             "retries": dict(self.retries),
-            "recycled": self.recycled,
+            "recycled": dict(self.recycled),
             "waiting": self.waiting,
             "blocks_open": self.blocks_open,
             "blocks_committed": self.blocks_committed,

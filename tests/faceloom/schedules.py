@@ -1,9 +1,10 @@
 """Runs of the real engine on a virtual cluster whose nodes come and go. An item is its block and its place there."""
 
 import copy
+import json
 import math
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from random import Random
 
@@ -11,6 +12,7 @@ from faceloom.errors import UserError
 from faceloom.host._waiting import list_waiting
 from faceloom.runtime._dealing.dealer import Dealer
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.storage._outage import OutageError
@@ -62,6 +64,7 @@ class Run:
             assert self.stored[block] == samples
         counts = Counter(kept=self.progress.clips - len(self.poison), failed=len(self.poison))
         assert (self.progress.decided, self.progress.outcomes) == (self.progress.clips, counts)
+        assert json.dumps(asdict(replace(Holder.this_process(""), state=self.progress.state())))
         assert not +self.ray.demand
         assert not self.ray.driver.reasons
         return self
