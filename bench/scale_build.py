@@ -33,7 +33,7 @@ from bench.scale_workers import SECONDS, StandIn, analyse, decide_block, search_
 from faceloom.building._request import Request
 from faceloom.building._run import Build
 from faceloom.building._steps import Step, StepDisplay
-from faceloom.curation import run
+from faceloom.curation import _pieces, run
 from faceloom.curation._lengths import LengthReader
 from faceloom.curation._stills import runner as stills
 from faceloom.runtime._tasks import map_tasks
@@ -57,13 +57,14 @@ def main() -> None:
     parser.add_argument("--for", dest="target")
     parser.add_argument("--stills", type=int)
     parser.add_argument("--nodes", type=int, default=0)
-    parser.add_argument("--set", action="append", default=[])
+    parser.add_argument("--block-videos", type=int, help="as in the blocks of a much larger build")
     given = parser.parse_args()
-    request = Request(
-        given.folder / "talks", given.folder / "out", overrides=[*_SETTINGS, *given.set], stills=given.stills
-    )
+    request = Request(given.folder / "talks", given.folder / "out", overrides=_SETTINGS, stills=given.stills)
     if given.target:
         request = replace(request, target=given.target, frames=49, size="256x256")
+    if given.block_videos:
+        request = replace(request, overrides=[*_SETTINGS, f"run.block_clips={given.block_videos}"])
+        _pieces.count_block_pieces = lambda *_, **__: given.block_videos
     template = given.folder / "template.pickle"
     if given.phase == "analyse":
         template.parent.mkdir(parents=True, exist_ok=True)

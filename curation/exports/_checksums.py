@@ -5,7 +5,7 @@ record does not list them, since they come later: a file is trusted only if it h
 A clip appears only as a hash of its id, and counts only while the export's outcomes list it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,8 +46,8 @@ class Checksums:
         """Delete what a killed export has left among the checksums."""
         remove_temporaries(table_path(self.dataset, EXPORT_TABLE, 0).parent)
 
-    def write(self, part: int, cuts: Sequence[Cut], staying: Collection[str] = ()) -> None:
-        """Store those of one part, if it has an analysis. The clips ``staying`` were cut earlier, and keep theirs."""
+    def write(self, part: int, cuts: Sequence[Cut], listed: Sequence[str] = ()) -> None:
+        """Store those of one part, if it has an analysis. The other clips that its fragment has ``listed`` keep theirs."""
         if find_bytes(record_path(self.dataset, part)) is None:
             return
         rows = [
@@ -57,9 +57,13 @@ class Checksums:
             for name, sha256 in sorted(cut._written.sha256.items())
         ]
         path = table_path(self.dataset, EXPORT_TABLE, part)
-        if hashes := set(map(digest, staying)):
+        ids = [cut.clip.clip_id for cut in cuts]
+        if hashes := set(map(digest, set(listed) - set(ids))):
             with suppress(*_UNREADABLE):
                 rows += [row for row in _stored(self.dataset, part) if row["clip"] in hashes]
+            # The bytes must not depend on which clips had to wait for their source.
+            order = {digest(clip): at for at, clip in enumerate(dict.fromkeys([*listed, *ids]))}
+            rows.sort(key=lambda row: order[row["clip"]])
         write_table(path, pa.Table.from_pylist(rows, _SCHEMA))
 
 

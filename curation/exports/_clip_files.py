@@ -14,6 +14,7 @@ from pathlib import Path
 
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._mirror import OUTCOMES
+from faceloom.curation.exports._s3 import remove_many
 from faceloom.curation.exports._states import State
 from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports._storage import find_bytes
@@ -94,7 +95,9 @@ def remove_files(out: Path, target: Target, clips: Set[str]) -> None:
 def remove_unfinished(root: Path, target: Target) -> None:
     """Delete what killed workers were writing."""
     for folder in () if is_remote(root) else clip_folders(root, target):
-        storage.remove_temporaries(root / folder)
+        # A path for each of millions of files would take minutes.
+        if any(name[0] == "." for name in storage.file_names(root / folder)):
+            storage.remove_temporaries(root / folder)
 
 
 def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
@@ -105,7 +108,7 @@ def remove_strays(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
             names += target._files(cut.clip.clip_id)
         elif "voice" in target.parts and "voice" not in cut._origins:
             names.append(target.file("voice", cut.clip.clip_id))
-    storage.remove_files([out / name for name in names])
+    remove_many([out / name for name in names])
 
 
 @contextmanager
@@ -139,8 +142,8 @@ def follow_rows(
     files = name_files(out, target, changed) if is_remote(out) and changed is not None else list_files(out, target)
     moves: list[Move] = [
         (name, f"{ASIDE}/{name}" if clip in aside else None)
-        for clip, name in files
-        if clip not in listed and (clip in aside or clip in void or is_stray(clip))
+        for clip, name in listed.skip(files)
+        if clip in aside or clip in void or is_stray(clip)
     ]
     for clip, name in list_files(out / ASIDE, target):
         if clip not in aside:
@@ -180,11 +183,6 @@ def _list_remote(root: Path, folders: Sequence[str]) -> list[tuple[str, bool]]:
 
 
 def _move_remote(out: Path, moves: Sequence[Move]) -> None:
-    def move(at: int) -> None:
-        name, place = moves[at]
-        if place is None:
-            delete_file(out / name)
-        else:
-            storage.move_file(out / name, out / place)
-
-    storage.map_parts(out, move, range(len(moves)))
+    moved = [(out / name, out / place) for name, place in moves if place is not None]
+    remove_many([out / name for name, place in moves if place is None])
+    storage.map_parts(out, lambda at: storage.move_file(*moved[at]), range(len(moved)))

@@ -1,6 +1,7 @@
 """A set of clip ids in 16 bytes each, since an export may have millions."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import compress, islice
 
 import numpy as np
 
@@ -18,6 +19,12 @@ class ClipIds:
     def __contains__(self, clip: str) -> bool:
         at = int(np.searchsorted(self._sorted, key := clip.encode()))
         return at < len(self) and bool(self._sorted[at] == key)
+
+    def skip(self, files: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+        """Those ``files``, each a clip id and a path, whose ids are not among them."""
+        while some := list(islice(files, 65_536)):
+            keys = np.array([clip for clip, _ in some], "S16")
+            yield from compress(some, self._sorted.searchsorted(keys) == self._sorted.searchsorted(keys, "right"))
 
     def count_outside(self, other: "ClipIds") -> int:
         """How many of them ``other`` lacks."""

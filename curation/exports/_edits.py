@@ -1,14 +1,15 @@
 """Finds what the user has edited in an export, and keeps a copy of what must be written again."""
 
-import io
 import json
 from collections.abc import Iterable, Mapping
+from contextlib import ExitStack, suppress
 from itertools import chain, compress
 from pathlib import Path, PurePath
+from typing import BinaryIO
 
 from faceloom.curation.exports._recipes import DATASET, MUSUBI_LISTS
 from faceloom.curation.exports._relocate import SCRIPT, find_configurations, read_places
-from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files, keep_copy
+from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files, keep_copy, open_file
 from faceloom.curation.exports.outcomes import exported_clips
 from faceloom.curation.exports.targets import Target
 from faceloom.shards._format.storage import map_parts, read_bytes, remove_files
@@ -46,17 +47,19 @@ def keep_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> list[P
     lists, columns = [out / target.listing], (named["video"], named["caption"])
     if not target.loader.lists:
         lists, columns = find_files(out, MUSUBI_LISTS), ("video_path", "caption")
-    contents = {path: data for path in lists if (data := find_bytes(path)) is not None}
     stills = target._list_stills(out) if target.loader.lists else []
     written = chain(exported_clips(out, parts), ((still.still_id, still.prompt) for still in stills))
-    try:
-        rows = (row for path, data in contents.items() for row in _rows(path, data))
-        listed = ((PurePath(row[columns[0]]).stem, row[columns[1]]) for row in rows)
-        if not contents or sum(map(hash, listed)) == sum(map(hash, written)):
-            return []
-    except (ValueError, KeyError, TypeError):
-        pass  # Faceloom wrote no such list
-    return [keep_copy(out, path) for path in contents]
+    files = {}
+    with ExitStack() as stack:
+        for path in lists:
+            with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):
+                files[path] = stack.enter_context(open_file(path))
+        with suppress(ValueError, KeyError, TypeError):  # Faceloom wrote no such list
+            rows = (row for path, file in files.items() for row in _rows(path, file))
+            listed = ((PurePath(row[columns[0]]).stem, row[columns[1]]) for row in rows)
+            if not files or sum(map(hash, listed)) == sum(map(hash, written)):
+                return []
+    return [keep_copy(out, path) for path in files]
 
 
 def is_moved(out: Path) -> bool:
@@ -71,10 +74,12 @@ def remove_copies(out: Path) -> None:
     remove_files([path for path in find_files(out, COPIES) if not path.name.startswith(DATASET)])
 
 
-def _rows(path: Path, data: bytes) -> Iterable[dict[str, str]]:
+def _rows(path: Path, file: BinaryIO) -> Iterable[dict[str, str]]:
     """Line by line where that is possible: millions of rows at once would take gigabytes."""
     if path.suffix == ".jsonl":
-        return (json.loads(line) for line in io.BytesIO(data) if line.strip())
-    if data.startswith(b'[\n{"'):
-        return (json.loads(line.rstrip(b",\n")) for line in io.BytesIO(data) if line.strip(b"[]\n"))
-    return list(json.loads(data))
+        return (json.loads(line) for line in file if line.strip())
+    start = file.read(4)
+    file.seek(0)
+    if start == b'[\n{"':
+        return (json.loads(line.rstrip(b",\n")) for line in file if line.strip(b"[]\n"))
+    return list(json.load(file))

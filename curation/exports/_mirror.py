@@ -7,14 +7,16 @@ while a listing shows that ETag, so a volume may be outdated, damaged or missing
 import hashlib
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.host._counting import counting
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.remote_files import list_entries
 from faceloom.shards._format.storage import file_names, map_parts, parquet_source, read_bytes, remove_files, write_table
 from faceloom.shards.dataset import part_name
@@ -37,7 +39,16 @@ def list_versions(out: Path) -> dict[int, str]:
 
 def mirror(out: Path) -> dict[int, Path]:
     """By part, a copy of each fragment of the remote export ``out``, in the scratch folder. Raises ``OSError``."""
-    return _fetch(out, list_versions(out))
+    versions = list_versions(out)
+    copies = _Copies(out, versions)
+    if prefixes := set(map(_prefix, copies.list_lacking())):
+        names = [name for name in file_names(out / CATALOGUE) if name[: name.rfind("-") + 1] in prefixes]
+        copies.unpack(counting(names, len(names), "volume"))
+    if fetched := copies.fetch_lacking():
+        after = list_versions(out)  # a fragment that was rewritten meanwhile must not be kept under its old version
+        for part, copy in fetched.items():
+            copies.paths[part] = copy.replace(copies.paths[part]) if after.get(part) == versions[part] else copy
+    return copies.paths
 
 
 def update_catalogue(out: Path) -> None:
@@ -49,46 +60,66 @@ def update_catalogue(out: Path) -> None:
         volumes.setdefault(part // _VOLUME_PARTS, []).append(part)
     wanted = {f"{_prefix(each[0])}{_hash([*map(versions.get, each)])}.parquet": each for each in volumes.values()}
     present = file_names(out / CATALOGUE)
-    if lacking := sorted(wanted.keys() - present):
-        copies = _fetch(out, versions)
-        for name in counting(lacking, len(lacking), "volume"):
-            rows = [{"version": copies[part].name, "data": copies[part].read_bytes()} for part in wanted[name]]
-            write_table(out / CATALOGUE / name, pa.Table.from_pylist(rows))
-    remove_files([out / CATALOGUE / name for name in present - wanted.keys()])
-
-
-def _fetch(out: Path, versions: Mapping[int, str]) -> dict[int, Path]:
-    scratch = current().scratch
-    (folder := scratch.folder / _hash(str(out))).mkdir(exist_ok=True)
-    copies = {part: folder / version for part, version in versions.items()}
-
-    def lacking() -> list[int]:
-        present = file_names(folder)
-        return [part for part, version in versions.items() if version not in present]
-
-    def store(data: bytes) -> Path:
-        (file := scratch.file()).write_bytes(data)
-        return file
-
-    if prefixes := tuple(set(map(_prefix, lacking()))):
-        names, wanted = (
-            [name for name in file_names(out / CATALOGUE) if name.startswith(prefixes)],
-            {*versions.values()},
+    outdated = present - wanted.keys()
+    jobs = [
+        (
+            name,
+            {part: versions[part] for part in parts},
+            [each for each in outdated if each.startswith(_prefix(parts[0]))],
         )
-        for name in counting(names, len(names), "volume"):
+        for name, parts in wanted.items()
+        if name not in present
+    ]
+    list(map_tasks(partial(_write_volume, out), jobs, "volume"))
+    remove_files([out / CATALOGUE / name for name in outdated])
+
+
+def _write_volume(out: Path, job: tuple[str, dict[int, str], list[str]]) -> None:
+    """``job`` has its name, the versions of its parts, and its earlier files. Under the lease, no fragment changes."""
+    name, versions, earlier = job
+    copies = _Copies(out, versions)
+    copies.unpack(earlier if copies.list_lacking() else ())
+    for part, copy in copies.fetch_lacking().items():
+        copy.replace(copies.paths[part])
+    rows = [{"version": path.name, "data": path.read_bytes()} for path in copies.paths.values()]
+    write_table(out / CATALOGUE / name, pa.Table.from_pylist(rows))
+
+
+class _Copies:
+    """The ``paths`` in the scratch folder for these ``versions`` of fragments, by part."""
+
+    def __init__(self, out: Path, versions: Mapping[int, str]) -> None:
+        self._out, self._scratch = out, current().scratch
+        self._folder = self._scratch.folder / _hash(str(out))
+        self._folder.mkdir(exist_ok=True)
+        self.paths = {part: self._folder / version for part, version in versions.items()}
+
+    def list_lacking(self) -> list[int]:
+        return [part for part, path in self.paths.items() if not path.exists()]
+
+    def unpack(self, volumes: Iterable[str]) -> None:
+        wanted = {path.name for path in self.paths.values()}
+        for name in volumes:
             with (
                 suppress(pa.ArrowException, OSError, KeyError, ValueError),
-                pq.ParquetFile(parquet_source(out / CATALOGUE / name), page_checksum_verification=True) as file,
+                pq.ParquetFile(parquet_source(self._out / CATALOGUE / name), page_checksum_verification=True) as file,
             ):
                 for row in file.read().to_pylist():
                     if row["version"] in wanted:
-                        store(row["data"]).replace(folder / row["version"])
-    if parts := lacking():
-        fetched = map_parts(out, lambda part: store(read_bytes(out / OUTCOMES / f"{part_name(part)}.parquet")), parts)
-        after = list_versions(out)  # a fragment that was rewritten meanwhile must not be kept under its old version
-        for part, copy in zip(parts, fetched, strict=True):
-            copies[part] = copy.replace(copies[part]) if after.get(part) == versions[part] else copy
-    return copies
+                        self._store(row["data"]).replace(self._folder / row["version"])
+
+    def fetch_lacking(self) -> dict[int, Path]:
+        """With a request for each, and under other names."""
+
+        def fetch(part: int) -> Path:
+            return self._store(read_bytes(self._out / OUTCOMES / f"{part_name(part)}.parquet"))
+
+        parts = self.list_lacking()
+        return dict(zip(parts, map_parts(self._out, fetch, parts), strict=True))
+
+    def _store(self, data: bytes) -> Path:
+        (file := self._scratch.file()).write_bytes(data)
+        return file
 
 
 def _prefix(part: int) -> str:

@@ -1,26 +1,40 @@
 """The videos that a build's face workers have cut for its export. They wait in the dataset until the export takes them.
 
 They are only a cache. A file is named after all that it depends on, and a clip without an intact one is cut from its source.
+Beside each video lies a note with its checksum, so the video itself can be renamed, or copied within S3.
 """
 
-import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.exports._copying import make_key
+from faceloom.curation.exports._copying import _checked, _sha256, make_key
 from faceloom.curation.exports._reframing import Shapes
+from faceloom.curation.exports._s3 import copy_unchanged, is_s3, remove_many, write_video
 from faceloom.curation.exports.targets import Target
-from faceloom.errors import UserError
-from faceloom.shards._format.storage import read_bytes
-from faceloom.shards.dataset import _PRECUT_FOLDER
+from faceloom.host._files import sync_folder
+from faceloom.runtime._tasks import map_tasks
+from faceloom.shards._format.storage import (
+    file_names,
+    files_below,
+    make_folder,
+    read_bytes,
+    remove_folder,
+    write_atomic,
+)
+from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
 from faceloom.shards.schema import _TOKENS_FROM
+from faceloom.storage.location import is_remote
 
 _ADDED_LATER = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", _TOKENS_FROM}
 """What may differ between the ``meta`` of a draft and that of its sample."""
+_DIGITS = 2
+"""So many of a name are its subfolder, which a task can list and empty."""
+_BLOCKS_PER_TASK = 32
 
 
 @dataclass(frozen=True)
@@ -32,19 +46,85 @@ class Precut:
     frames: int
 
     def to_bytes(self) -> bytes:
-        """A line with the sha256 of the rest, a line of JSON, and the video."""
-        rest = json.dumps([self.key, self.frames]).encode() + b"\n" + self.video
-        return hashlib.sha256(rest).hexdigest().encode() + b"\n" + rest
+        """A line of JSON, and the video."""
+        return json.dumps([self.key, self.frames]).encode() + b"\n" + self.video
+
+
+def store_precut(path: Path, precut: bytes) -> None:
+    """Write what :meth:`Precut.to_bytes` gave. The note is a line with the sha256 of the rest, and JSON."""
+    (line, _, video), etag = precut.partition(b"\n"), None
+    make_folder(path.parent)
+    if is_s3(path):
+        etag = write_video(path, video)
+    else:
+        write_atomic(path, video)
+    note = json.dumps([*json.loads(line), _sha256(video), etag]).encode()
+    write_atomic(_locate_note(path), _sha256(note).encode() + b"\n" + note)
+
+
+@dataclass(frozen=True)
+class Stored:
+    """What the note says of the video at ``path``."""
+
+    path: Path
+    key: str
+    frames: int
+    sha256: str
+    etag: str | None
 
     @classmethod
-    def read(cls, path: Path) -> "Precut | None":
-        """None if the file is missing or damaged."""
-        with suppress(OSError, UserError):
-            sha256, _, rest = read_bytes(path).partition(b"\n")
-            if sha256 == hashlib.sha256(rest).hexdigest().encode():
-                line, _, video = rest.partition(b"\n")
-                return cls(video, *json.loads(line))
+    def find(cls, path: Path) -> "Stored | None":
+        """None if the note is missing or damaged."""
+        with suppress(OSError):
+            sha256, _, note = read_bytes(_locate_note(path)).partition(b"\n")
+            if sha256 == _sha256(note).encode():
+                return cls(path, *json.loads(note))
         return None
+
+    def put(self, target: Path) -> bool:
+        """Make ``target`` this video, or return False if that is lost or damaged. Raises ``OSError``."""
+        if self.etag and is_s3(self.path) and is_s3(target) and copy_unchanged(self.path, target, self.etag):
+            return True
+        if (video := _checked(self.path, self.sha256)) is None:
+            return _checked(target, self.sha256) is not None  # a killed run may have renamed it
+        make_folder(target.parent)
+        if not (is_remote(self.path) or is_remote(target)):
+            with suppress(OSError):  # such as on another disk
+                self.path.replace(target)
+                sync_folder(target.parent)
+                return True
+        write_atomic(target, video)
+        return True
+
+
+def remove_precuts(paths: Sequence[Path]) -> None:
+    """Delete these videos and their notes. What cannot be deleted is left to :func:`remove_leftovers`."""
+    with suppress(OSError):
+        remove_many([*paths, *map(_locate_note, paths)])
+
+
+def remove_leftovers(root: Path) -> None:
+    """Delete all that waits in the dataset ``root``: in a large one, with tasks."""
+    top = root.absolute() / _PRECUT_FOLDER
+    if (is_remote(top) or not top.is_symlink()) and (names := sorted(file_names(top))):
+        tasks = min(len(names), max(1, DatasetRecord.load(root).manifest.blocks // _BLOCKS_PER_TASK))
+        list(map_tasks(partial(_remove_entries, top), [names[at::tasks] for at in range(tasks)], None))
+    if not is_remote(top):
+        remove_folder(top)
+
+
+def _remove_entries(top: Path, names: Sequence[str]) -> None:
+    if not is_remote(top):
+        for name in names:
+            remove_folder(top / name)
+        return
+    remove_many([top / name for name in names if len(name) != _DIGITS])  # released versions had no subfolders
+    for name in names:
+        remove_many(files_below(top / name) if len(name) == _DIGITS else [])
+
+
+def _locate_note(path: Path) -> Path:
+    return path.with_suffix(".note")
 
 
 def can_precut(target: Target, shapes: Shapes | None) -> bool:
@@ -55,4 +135,5 @@ def can_precut(target: Target, shapes: Shapes | None) -> bool:
 def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:
     """The file for the draft or sample with ``meta``, whose source has this ``file_checksum``."""
     drafted = {name: value for name, value in meta.items() if name not in _ADDED_LATER}
-    return root / _PRECUT_FOLDER / make_key([drafted, checksum, options])
+    name = make_key([drafted, checksum, options])
+    return root / f"{_PRECUT_FOLDER}/{name[:_DIGITS]}/{name}.video"

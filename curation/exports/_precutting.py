@@ -9,14 +9,14 @@ from faceloom.curation._cut.drafts import Draft
 from faceloom.curation._pipeline.fetch import _Sources
 from faceloom.curation.exports._copying import EARLIER_SCHEMA
 from faceloom.curation.exports._frames import Lengths
-from faceloom.curation.exports._precuts import Precut
+from faceloom.curation.exports._precuts import Precut, store_precut
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports.cutting import ClipCutter, KeptClip
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards._format.storage import make_folder, write_atomic
+from faceloom.shards._format.storage import make_folder
 from faceloom.shards.schema import decode_field
 from faceloom.storage.transfers import Attempts, attempts
 
@@ -50,8 +50,7 @@ class Precutter:
             path = _DraftCutter(self, ".").locate(draft, checksum)
             try:
                 with attempts(self.shapes.config.storage):
-                    make_folder(path.parent)
-                    write_atomic(path, draft._precut)
+                    store_precut(path, draft._precut)
             except (OSError, UserError):
                 self._can_store = False  # waiting for the storage again and again would cost clips their deadline
         return replace(draft, _precut=None)

@@ -72,7 +72,11 @@ def write_settings(path: Path, text: str, comment: str = "# {}") -> None:
 
 def json_line(row: Mapping[str, object]) -> str:
     """A row of a list. It is one line even for ``str.splitlines``, which knows more line breaks than JSON escapes."""
-    text = json.dumps(row, ensure_ascii=False)
+    return escape_breaks(json.dumps(row, ensure_ascii=False))
+
+
+def escape_breaks(text: str) -> str:
+    """The same for a row that is JSON already."""
     return text.replace("\x85", "\\u0085").replace("\u2028", "\\u2028").replace("\u2029", "\\u2029")
 
 

@@ -6,7 +6,9 @@ The caller holds the export's lease, and writes the trainer's lists. All here ra
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import pyarrow as pa
 
@@ -15,11 +17,14 @@ from faceloom.curation.exports._edits import is_edited, remove_copies
 from faceloom.curation.exports._stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
 from faceloom.curation.exports._storage import find_files
 from faceloom.curation.exports.targets import ASIDE, Target
+from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import storage
 from faceloom.shards._format.prompts import read_prompts
 from faceloom.shards._format.stills import STILL_FILE, Still, judge_stills, read_picture, read_stills
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.verdicts import tell_doubt
+
+_TASK_STILLS = 500
 
 
 @dataclass(frozen=True)
@@ -110,15 +115,32 @@ def _write_missing(dataset: Path, out: Path, stills: Sequence[Still], listed: Se
     there = {
         f"{folder}/{name}" for folder in (IMAGES, f"{ASIDE}/{IMAGES}") for name in storage.file_names(out / folder)
     }
+    sha256 = {row["still_id"]: row["sha256"] for row in stills}
+    missing = [
+        _Missing(each, sha256[each.still_id], there & {each.file, _text(each), f"{ASIDE}/{_text(each)}"})
+        for each in listed
+        if not there.issuperset((each.file, _text(each)))
+    ]
+    shares = [missing[at : at + _TASK_STILLS] for at in range(0, len(missing), _TASK_STILLS)]
+    return sum(map_tasks(partial(_write_files, dataset.absolute(), out.absolute()), shares, None))
 
+
+class _Missing(NamedTuple):
+    still: ExportedStill
+    sha256: str
+    there: set[str]
+
+
+def _write_files(dataset: Path, out: Path, missing: Sequence[_Missing]) -> int:
     def write(at: int) -> bool:
-        file, text = listed[at].file, _text(listed[at])
+        still, sha256, there = missing[at]
+        file, text = still.file, _text(still)
         if text not in there and f"{ASIDE}/{text}" in there:
             storage.move_file(out / ASIDE / text, out / text)
         elif text not in there:
-            storage.write_atomic(out / text, listed[at].prompt.encode())
+            storage.write_atomic(out / text, still.prompt.encode())
         if file not in there:
-            storage.write_atomic(out / file, read_picture(dataset, stills[at]))
+            storage.write_atomic(out / file, read_picture(dataset, {"file": Path(file).name, "sha256": sha256}))
         return file not in there
 
-    return sum(storage.map_parts(out, write, range(len(listed))))
+    return sum(storage.map_parts(out, write, range(len(missing))))

@@ -1,13 +1,16 @@
 """Where an export lies: on this machine, or on remote storage."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from itertools import count
 from pathlib import Path
+from typing import BinaryIO
 
 from faceloom.config import Section
 from faceloom.shards._format.storage import file_names, read_bytes, write_atomic
 from faceloom.storage.location import is_remote
-from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.transfers import StorageConfig, current, download
 
 
 class ExportSettings(Section):
@@ -22,6 +25,20 @@ def find_bytes(path: Path) -> bytes | None:
         return read_bytes(path)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
         return None
+
+
+@contextmanager
+def open_file(path: Path) -> Iterator[BinaryIO]:
+    """For reading a file that may be too large for the memory. A remote one goes through the scratch folder."""
+    local = current().scratch.file() if is_remote(path) else path
+    try:
+        if local is not path:
+            download(path, local)
+        with local.open("rb") as file:
+            yield file
+    finally:
+        if local is not path:
+            local.unlink(missing_ok=True)
 
 
 def find_files(folder: Path, pattern: str) -> list[Path]:

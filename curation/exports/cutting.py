@@ -4,7 +4,7 @@ import json
 import wave
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, cast
@@ -21,10 +21,10 @@ from faceloom.curation._framing.planes import Cropper
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
 from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation._self_test import check_video
-from faceloom.curation.exports._copying import Written, _sha256, copy_or_write
+from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
-from faceloom.curation.exports._precuts import Precut, can_precut, precut_path
+from faceloom.curation.exports._precuts import precut_path
 from faceloom.curation.exports._references.origins import Kind, Origin
 from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
@@ -36,7 +36,6 @@ from faceloom.curation.exports._timeline import (
     as_curated,
     on_timeline,
     shown_frames,
-    sound_start_s,
     window_of,
     with_audio,
 )
@@ -53,7 +52,7 @@ from faceloom.curation.footage.video import FrameReader, Probe, VideoError
 from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
-from faceloom.shards._format.storage import make_folder, remove_files, replacement, write_atomic
+from faceloom.shards._format.storage import make_folder, replacement, write_atomic
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, read_field
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
@@ -156,9 +155,6 @@ class ClipCutter:
         target = self._target
         with clock.step("read"):
             sample = self._field(kept, "meta.json")
-        with clock.step("cut"):
-            if cut := self._take_precut(kept, sample):
-                return cut
         take = self._take(kept, sample, clock)
         kept = _judge_voices(kept, take.meta)
         for name in names:
@@ -183,40 +179,10 @@ class ClipCutter:
             self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
 
-    def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Cut | None:
-        """Write the clip without its source, if a face worker has cut its video. That file is then deleted."""
-        path = self._locate_precut(kept, sample)
-        if path is None or (precut := Precut.read(path)) is None:
-            return None
-        meta = long_enough(sample, self._target.fps, self._lengths[-1])
-        prompted = self._with_prompt(_judge_voices(kept, meta), sound_start_s(meta), precut.frames, has_voice=False)
-        make_folder((video := self._path("video", kept)).parent)
-        write_atomic(video, precut.video)
-        self._write_caption(prompted, {})
-        with suppress(OSError):
-            remove_files([path])
-        written = Written(precut.key, {"video": _sha256(precut.video)}, copied=False)
-        return Cut(prompted, None, None, stored_frame(meta).size, written, precut.frames, {}, kept.caption)
-
-    def _locate_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Path | None:
-        """None if there can be no such file. Only a build's export, which has ``earlier``, may take them."""
-        if self._earlier is None or kept._judged is None or not can_precut(self._target, self._shapes):
-            return None
-        return self._precut_path(sample, kept._judged.checksum)
-
     def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
         target, how = self._target, self._compression.model_dump(mode="json")
         options = [target.fps, target.delay, target.track, target.hears, self._lengths, how]
         return precut_path(self._root, meta, checksum, [*options, self._even, self._max_repeated_share])
-
-    def _needs_source(self, kept: KeptClip) -> bool:
-        if kept.unfit:
-            return False
-        try:
-            path = self._locate_precut(kept, self._field(kept, "meta.json"))
-        except (DamageError, OSError):
-            return True
-        return path is None or not path.exists()
 
     def _with_prompt(self, kept: KeptClip, start_s: float, frames: int, *, has_voice: bool) -> KeptClip:
         """``kept`` with the words of so many ``frames`` from ``start_s`` on, and with its whole prompt as the caption."""

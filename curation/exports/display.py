@@ -27,7 +27,7 @@ from faceloom.runtime.failures import failure_lines
 from faceloom.shards._format.left_out import DROPPED, IS_COPY
 from faceloom.storage.location import is_remote
 
-_REASONS = 10
+_REASONS, _MOST_MESSAGES = 10, 100_000
 _EMPTY = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
 
 
@@ -40,10 +40,14 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     places: Counter[tuple[Kind, Place]] = Counter()
     failed: list[dict[str, str]] = []
     with_words = in_chinese = 0
+    most = _MOST_MESSAGES
     for stored in outcomes:
         table = stored.filter(pc.not_equal(stored["stage"].fill_null(""), State.TWIN))
         counts.update(table["outcome"].to_pylist())
         reasons.update(table.filter(pc.equal(table["outcome"], "left out"))["message"].to_pylist())
+        if len(reasons) > most:
+            _merge_copies(reasons)
+            most = 2 * len(reasons) + _MOST_MESSAGES
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         places += places_in(rows)
         if plan.target.speech is not None:
@@ -107,6 +111,13 @@ def _how_to_fetch(out: Path) -> str:
 def empty_note(outcomes: Iterable[pa.Table]) -> list[str]:
     """For an export without clips: a line if a reviewer has dropped some."""
     return [_EMPTY] * any(DROPPED in table["message"].to_pylist() for table in outcomes)
+
+
+def _merge_copies(reasons: Counter[str]) -> None:
+    """Each names a source, so there may be millions. Two are enough for :func:`_reason_lines`."""
+    copies = [reason for reason, _ in reasons.most_common() if reason.startswith(IS_COPY)]
+    for reason in copies[2:]:
+        reasons[copies[0]] += reasons.pop(reason)
 
 
 def _reason_lines(reasons: Counter[str]) -> Iterator[str]:

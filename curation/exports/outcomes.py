@@ -7,6 +7,7 @@ import io
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import reduce
+from itertools import repeat
 from pathlib import Path
 from typing import BinaryIO
 
@@ -241,6 +242,7 @@ def write_lists_of(out: AnyPath, target: Target, frames: int | Lengths, parts: S
 
 def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[_Listed]:
     for _, table in _read_fragments(out, parts, ["clip_id", "outcome", "caption", *_SIZE, "frames", "voice_sample"]):
-        for row in table.filter(pc.equal(table["outcome"], "exported")).to_pylist():
-            size = (row["width"], row["height"]) if "width" in row else None
-            yield _Listed(row["clip_id"], row["caption"], size, row.get("frames"), row.get("voice_sample") is not None)
+        rows = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
+        sizes = zip(rows["width"], rows["height"], strict=True) if "width" in rows else repeat(None)
+        voiced = map(bool, rows.get("voice_sample", repeat(None)))
+        yield from map(_Listed, rows["clip_id"], rows["caption"], sizes, rows.get("frames", repeat(None)), voiced)

@@ -27,15 +27,15 @@ from faceloom.curation.exports._shapes import crops_of, window_seconds
 from faceloom.curation.exports._spoken import own_words
 from faceloom.curation.exports._states import Reason, State
 from faceloom.curation.exports._storage import find_bytes
+from faceloom.curation.exports._updating.left_out import LeftOut
 from faceloom.curation.exports._updating.planner import Scope, plan_changes
 from faceloom.curation.exports._updating.report import Followed
 from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import (
-    _STATE,
+    _find_fragment,
     _list_settled,
-    _open_fragments,
     _read_fragments,
     _store_record,
     committed_parts,
@@ -85,7 +85,7 @@ class ExportPlan:
     """What the selection has chosen."""
     max_repeated_share: float | None = None
     """The largest share of an exported clip's frames that may repeat, if the dataset's settings judge that."""
-    _left_out: Mapping[str, Reason] = field(default_factory=dict)
+    _left_out: LeftOut = field(default_factory=LeftOut)
     """The samples that the dataset leaves out, each with the reason."""
     _followed: Followed = field(default_factory=Followed)
     """What planning has changed in an existing export."""
@@ -106,39 +106,53 @@ class ExportPlan:
         """The clips that are left to cut in each part that is not done. Raises :class:`UserError` on a damaged dataset."""
         return self._plan_blocks(on_cluster=False)
 
+    @property
+    def _parts_left(self) -> list[int]:
+        return [part for part in range(self.parts) if part not in self.done or part in self._refused]
+
+    @property
+    def _brief_record(self) -> ExportRecord:
+        """For tasks: without the hash of every block."""
+        return self.record.model_copy(update={"shards": ()})
+
+    def _make_planner(self) -> "_Planner":
+        config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
+        reader = _ClipReader(dataset, self.record.caption, self.drivers, config)
+        return _Planner(reader, self.out.absolute(), self._brief_record, config)
+
+    def _ask(self, part: int, hidden: Collection[str] | None = None, *, has_fragment: bool = True) -> "_Asked":
+        only = None if self.chosen is None else self.chosen[part]
+        return _Asked(part, only, hidden, self._left_out.of_part(part), self._refused.get(part, set()), has_fragment)
+
     def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
-        dataset = self.dataset.absolute()
-        parts = [part for part in range(self.parts) if part not in self.done or part in self._refused]
-        config = recorded_config(DatasetRecord.load(dataset).config)
-        chooser = Chooser(dataset, self.parts, config, self.target, self.chosen) if self.record.references else None
-        dropped = frozenset(clip for clip, reason in self._left_out.items() if reason.state is State.DROPPED)
-        planner = _Planner(
-            _ClipReader(dataset, self.record.caption, self.drivers, config), self.record, config, dropped
-        )
+        parts, planner, chooser = self._parts_left, self._make_planner(), None
+        if self.record.references:
+            chooser = Chooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
+        committed = set(committed_parts(self.out, self.parts))
         asked = (
-            (
-                part,
-                None if self.chosen is None else self.chosen[part],
-                None if chooser is None else chooser.barred(part),
-            )
-            for part in parts
+            self._ask(part, chooser.barred(part) if chooser else None, has_fragment=part in committed) for part in parts
         )
         planned = map_tasks(planner.plan, asked, None, len(parts)) if on_cluster else map(planner.plan, asked)
-        committed, read = set(committed_parts(self.out, self.parts)), _open_fragments(self.out, _STATE)
-        for part, found in zip(parts, planned, strict=True):
-            staying = _list_settled(read(part)) if part in committed else set()
-            staying -= self._refused.get(part, set())
-            candidates = {} if chooser is None else chooser.candidates(part)
-            clips = [
-                replace(self._with_reason(clip), _candidates=candidates.get(clip.clip_id))
-                for clip in found
-                if clip.clip_id not in staying
-            ]
-            yield part, clips
+        for part, clips in zip(parts, planned, strict=True):
+            if chooser is None:
+                yield part, clips
+            else:
+                candidates = chooser.candidates(part)
+                yield part, [replace(clip, _candidates=candidates.get(clip.clip_id)) for clip in clips]
 
-    def _with_reason(self, clip: KeptClip) -> KeptClip:
-        reason = None if clip.unfit else self._left_out.get(clip.clip_id)
-        return clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state)
+
+@dataclass(frozen=True)
+class _Asked:
+    """What the driver knows of a ``part``."""
+
+    part: int
+    only: Collection[str] | None
+    hidden: Collection[str] | None
+    """The samples that lend no image: by default the dropped."""
+    left_out: Mapping[str, Reason]
+    refused: set[str]
+    has_fragment: bool
+    """False spares the request for it."""
 
 
 @dataclass(frozen=True)
@@ -146,15 +160,24 @@ class _Planner:
     """Reads the files of a part, on any node. It holds what is the same for all parts."""
 
     reader: "_ClipReader"
+    out: Path
     record: ExportRecord
     config: CurationConfig
-    dropped: frozenset[str]
 
-    def plan(self, asked: tuple[int, Collection[str] | None, Collection[str] | None]) -> list[KeptClip]:
-        """``asked`` has the part, the only clips to take, and the samples that lend no image: by default the dropped."""
-        (part, only, hidden), dataset, record = asked, self.reader.dataset, self.record
-        hidden = self.dropped if hidden is None else hidden
-        clips = self.reader.read(part, only, hidden)
+    def plan(self, asked: _Asked) -> list[KeptClip]:
+        """The clips of a part that are left to decide."""
+        staying = _list_settled(_find_fragment(self.out, asked.part)) - asked.refused if asked.has_fragment else set()
+        clips = []
+        for clip in self._read(asked):
+            if clip.clip_id not in staying:
+                reason = None if clip.unfit else asked.left_out.get(clip.clip_id)
+                clips.append(clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state))
+        return clips
+
+    def _read(self, asked: _Asked) -> list[KeptClip]:
+        part, dataset, record = asked.part, self.reader.dataset, self.record
+        dropped = {clip for clip, reason in asked.left_out.items() if reason.state is State.DROPPED}
+        clips = self.reader.read(part, asked.only, dropped if asked.hidden is None else asked.hidden)
         if not record.target.hears:
             return clips
         alone = not record.other_voices

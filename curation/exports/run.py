@@ -1,45 +1,44 @@
 """The run of an export on Ray. Workers write the videos, and a part is committed when all its clips are decided."""
 
+import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any, cast
 
-import cv2
 import ray
 
 from faceloom.curation._pipeline.fetch import remote_source
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._clip_files import changing, follow_rows, remove_strays, remove_unfinished
+from faceloom.curation.exports._clip_files import changing, follow_rows, remove_unfinished
+from faceloom.curation.exports._committing import Committed, Committer
 from faceloom.curation.exports._mirror import update_catalogue
+from faceloom.curation.exports._placing import Placer
 from faceloom.curation.exports._precuts import can_precut
 from faceloom.curation.exports._recut import return_recut_texts
 from faceloom.curation.exports._still_files import follow_stills
 from faceloom.curation.exports._updating.planner import plan_changes
 from faceloom.curation.exports._updating.writer import apply_changes
-from faceloom.curation.exports.cutting import ClipCutter, Cut, CutWorker, KeptClip, models_of, write_black
+from faceloom.curation.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
 from faceloom.curation.exports.outcomes import (
-    _STATE,
-    _find_fragment,
     _list_clips,
-    _list_settled,
-    _read_fragments,
     _store_record,
     committed_parts,
-    write_fragment,
 )
-from faceloom.curation.exports.plan import ExportPlan, ExportRecord
+from faceloom.curation.exports.plan import ExportPlan, _Asked
 from faceloom.curation.exports.targets import _write_lists
 from faceloom.errors import UserError
 from faceloom.runtime._runner import Runner, unwritable
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, pool_size
+from faceloom.shards._format.storage import file_names
+from faceloom.shards.dataset import _PRECUT_FOLDER
 from faceloom.storage.location import is_remote
-from faceloom.storage.transfers import StorageConfig, attempts, current
+from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"
@@ -47,6 +46,7 @@ _FEW_PARTS = 64
 """The driver itself plans and commits fewer local parts, because starting tasks would take longer."""
 _FEW_CLIPS = 500
 """For the same reason, it puts fewer clips in place that face workers have cut."""
+_REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
 
@@ -63,7 +63,9 @@ class ExportRunner(Runner[KeptClip, Cut]):
     ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
         self._plan, self._checksums, self._copied = plan, checksums, 0
-        self._on_cluster = False
+        self._on_cluster = self._has_cut = False
+        dataset = None if checksums is None else checksums.dataset.absolute()
+        self._committer = Committer(plan.out.absolute(), plan._brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every clip that is left, then write the lists that the trainer reads.
@@ -97,7 +99,12 @@ class ExportRunner(Runner[KeptClip, Cut]):
                     # A clip that is cut again may get other references. No row would tell of the earlier ones.
                     follow_rows(plan.out, plan.target)
                 with changing(plan.out, plan.target):
-                    self._engine(resources).run()
+                    self._place_precuts()
+                    if self._plan._parts_left:
+                        self._engine(resources).run()
+                self._watch.check()
+                update_catalogue(plan.out)  # by tasks, or the driver would ask for each fragment
+                self._has_cut = True
                 self._plan = replace(
                     self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, _refused={}
                 )
@@ -121,15 +128,15 @@ class ExportRunner(Runner[KeptClip, Cut]):
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
         self._watch.check()
         unfinished = plan.record.model_copy(update={"complete": False})
-        plan._followed.copies += apply_changes(plan.dataset, plan.out, unfinished, changes).copies
-        staying = sum(len(_list_settled(rows)) for _, rows in _read_fragments(plan.out, changes.parts, _STATE))
-        samples_done = min(staying - sum(map(len, plan._refused.values())), plan.samples)
+        if changes.actions or not self._has_cut:
+            plan._followed.copies += apply_changes(plan.dataset, plan.out, unfinished, changes).copies
+        samples_done = min(changes.settled - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done)
-        return len(self._plan.done) < plan.parts or bool(plan._refused)
+        return bool(self._plan._parts_left)
 
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""
@@ -146,38 +153,47 @@ class ExportRunner(Runner[KeptClip, Cut]):
     def _failed(self, kept: KeptClip, failure: Failure) -> Cut:
         return Cut(kept, failure)
 
+    def committed(self, _block: int, told: Any, /) -> None:
+        """Count the clips that were copied."""
+        if isinstance(told, Committed):
+            self._copied += told.copied
+
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
-        plan = self._plan
-        self._copied += sum(cut._written.copied for cut in cuts if cut._written)
-        dataset = None if self._checksums is None else self._checksums.dataset.absolute()
-        arguments = plan.out.absolute(), plan.record, part, cuts, dataset, current().config
         if self._on_cluster:
-            return cast(ray.ObjectRef, _COMMIT_TASK.remote(*arguments))
-        _commit_part(*arguments)
+            return cast(ray.ObjectRef, _COMMIT_TASK.remote(self._committer, part, cuts))
+        self.committed(part, self._committer.commit(part, cuts))
         return None
 
-    def _commit_precut(
-        self, blocks: Iterator[tuple[int, list[KeptClip]]], cutter: ClipCutter
-    ) -> Iterator[tuple[int, list[KeptClip]]]:
-        """Commit the parts that need no source, and yield the others."""
-        for part, clips in blocks:
-            if any(map(cutter._needs_source, clips)):
-                yield part, clips
-                continue
-            cuts = [cutter.cut(clip)[0] for clip in clips]
-            cutter._close()
-            if any(cut.failure for cut in cuts):  # the engine knows what is worth another try
-                yield part, clips
-                continue
-            self.write(part, cuts, [])
-            self.progress.decided += len(cuts)
-            self.progress.blocks_committed += 1
-            self.progress.outcomes.update(self.verdict(cut).label for cut in cuts)
-            self._watch.report(self.progress)
+    def _place_precuts(self) -> None:
+        """Commit the clips that need no source. Only a build's export, which has checksums, may take them."""
+        plan, parts = self._plan, self._plan._parts_left
+        if self._checksums is None or not can_precut(plan.target, plan.shapes):
+            return
+        is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
+        if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
+            return
+        place = Placer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        done, refused, reported_s = set(plan.done), dict(plan._refused), 0.0
+
+        def ask() -> Iterator[_Asked]:
+            for part in parts:
+                self._watch.check()
+                yield plan._ask(part)
+
+        for placed in filter(None, map(place, ask()) if is_small else map_tasks(place, ask(), None, len(parts))):
+            refused.pop(placed.part, None)
+            (done.add if placed.is_whole else done.discard)(placed.part)
+            self.progress.decided += placed.outcomes.total()
+            self.progress.blocks_committed += placed.is_whole
+            self.progress.outcomes.update(placed.outcomes)
+            if time.monotonic() - reported_s > _REPORT_EVERY_S or placed.part == parts[-1]:
+                self._watch.report(self.progress)
+                reported_s = time.monotonic()
+        self._plan = replace(plan, done=frozenset(done), _refused=refused)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         plan, pool = self._plan, WorkersConfig()
-        self._on_cluster = is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
+        self._on_cluster = _needs_tasks(plan)
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
         size = partial(pool_size, pool, worker="an export worker", section="run")
         worker = CutWorker.options(num_cpus=pool.cpus)
@@ -185,11 +201,6 @@ class ExportRunner(Runner[KeptClip, Cut]):
         how = *folders, plan.target, plan.record.lengths, current().config, plan.shapes
         start = partial(worker.remote, *how, earlier, plan.max_repeated_share)
         blocks = plan._plan_blocks(on_cluster=self._on_cluster)
-        is_small = not self._on_cluster and plan.samples - plan.samples_done < _FEW_CLIPS
-        if is_small and self._checksums and can_precut(plan.target, plan.shapes):
-            threads = cv2.getNumThreads()
-            blocks = self._commit_precut(blocks, ClipCutter(*how, self._checksums.earlier, plan.max_repeated_share))
-            cv2.setNumThreads(threads)  # a cutter sets them, but this process may be the user's
         return self._one_pool(
             "export",
             blocks,
@@ -204,20 +215,11 @@ class ExportRunner(Runner[KeptClip, Cut]):
         )
 
 
-def _commit_part(
-    out: Path, record: ExportRecord, part: int, cuts: list[Cut], dataset: Path | None, storage: StorageConfig
-) -> None:
-    """Write the part's checksums into ``dataset``, if that is given, and last its fragment. This may be repeated."""
-    with attempts(storage):
-        if dataset is not None:
-            staying = set(_find_fragment(out, part)["clip_id"].to_pylist()) - {cut.clip.clip_id for cut in cuts}
-            Checksums.of(dataset).write(part, cuts, staying)
-        remove_strays(out, record.target, cuts)
-        columns = record.crops is not None, bool(record.shorter), record.references, record.target.speech is not None
-        write_fragment(out, part, cuts, *columns)
+def _needs_tasks(plan: ExportPlan) -> bool:
+    return is_remote(plan.out) or is_remote(plan.dataset) or plan.parts - len(plan.done) >= _FEW_PARTS
 
 
-_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_part)
+_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(Committer.commit)
 
 
 def _finish_without_cutting(plan: ExportPlan) -> bool:

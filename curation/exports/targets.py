@@ -7,11 +7,12 @@ one that is too short is dropped or shortened without a message.
 import re
 import shlex
 import shutil
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from itertools import chain, islice
+from json.encoder import encode_basestring
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Literal, NamedTuple
@@ -79,6 +80,8 @@ _AUTO_S = 2.6, 5.0
 _SAMPLE_SIZE = WIDTH, HEIGHT
 _FLAT_CLIPS = 5000
 _SPOOLED_BYTES = 1 << 22
+_ANY_ID, _ANY_PROMPT = "\ud800" * 16, "\ud801"
+"""No path can have these characters."""
 
 
 @dataclass(frozen=True)
@@ -671,20 +674,22 @@ def _write_lists(
 
     with ExitStack() as stack:
         if target.loader.lists:
+            spell = _make_speller(partial(_make_row, target))
             rows = chain(
-                (_make_row(target, clip, bucket_of(clip)[0]) for clip in clips),
-                ({"video": still.file, "caption": still.prompt} for still in stills),
+                (spell(clip, bucket_of(clip)[0]) for clip in clips),
+                (_recipes.json_line({"video": still.file, "caption": still.prompt}).encode() for still in stills),
             )
             write_atomic(out / target.listing, partial(_write_list, target, rows))
         else:
-            root = as_trainer_sees(out)
+            spell = _make_speller(partial(_make_musubi_row, as_trainer_sees(out), target))
+            name_bucket = cache(_recipes.name_bucket)
             for clip in clips:
                 bucket = bucket_of(clip)
                 if target.recipe is _recipes.musubi:
-                    if (name := _recipes.name_bucket(*bucket, lengths)[1]) not in lists:
+                    if (name := name_bucket(*bucket, lengths)[1]) not in lists:
                         spool = partial(SpooledTemporaryFile, _SPOOLED_BYTES, dir=current().config.scratch)
                         lists[name] = stack.enter_context(spool())
-                    lists[name].write(_musubi_line(root, target, clip))
+                    lists[name].write(spell(clip, bucket[0]) + b"\n")
         sizes = {size for size, _ in buckets}
         voice = target.file("voice", first[0].clip_id) if first and "voice" in target.parts else None
         contents = replace(target._contents(out, lengths, sizes, stills, bool(first)), buckets=buckets, voice=voice)
@@ -709,30 +714,46 @@ def _write_lists(
     return copies
 
 
-def _make_row(target: Target, clip: _Listed, size: Size) -> dict[str, Any]:
+def _make_speller(make_row: Callable[[_Listed], Mapping[str, object]]) -> Callable[[_Listed, Size], bytes]:
+    """Gives the row of a clip in a size as JSON. Filling in a pattern is several times faster than making each row."""
+
+    @cache
+    def make_pattern(size: Size, voiced: bool) -> str:
+        line = _recipes.json_line(make_row(_Listed(_ANY_ID, _ANY_PROMPT, size, None, voiced)))
+        line = line.replace("{", "{{").replace("}", "}}").replace(_ANY_ID, "{0}").replace(f'"{_ANY_PROMPT}"', "{1}")
+        return re.sub(f"{_ANY_ID[0]}+", lambda subfolder: f"{{0:.{len(subfolder[0])}}}", line)
+
+    def spell(clip: _Listed, size: Size) -> bytes:
+        texts = encode_basestring(clip.clip_id)[1:-1], encode_basestring(clip.prompt)
+        return _recipes.escape_breaks(make_pattern(size, clip.voiced).format(*texts)).encode()
+
+    return spell
+
+
+def _make_row(target: Target, clip: _Listed) -> dict[str, Any]:
     row = target.row(clip.clip_id, clip.prompt)
     if "width" in target.loader.constants:
-        row["width"], row["height"] = size
+        row["width"], row["height"] = clip.size or _SAMPLE_SIZE
     return row
 
 
-def _write_list(target: Target, rows: Iterable[Mapping[str, object]], stream: IO[bytes]) -> None:
+def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> None:
     in_lines = target.listing.endswith(".jsonl")
     stream.write(b"" if in_lines else b"[")
     before = b"" if in_lines else b"\n"
     for row in rows:
-        stream.write(before + _recipes.json_line(row).encode())
+        stream.write(before + row)
         before = b"\n" if in_lines else b",\n"
     stream.write(before if in_lines else b"\n]\n")  # an empty line would stop the trainer
 
 
-def _musubi_line(root: Path, target: Target, clip: _Listed) -> bytes:
+def _make_musubi_row(root: Path, target: Target, clip: _Listed) -> dict[str, object]:
     row: dict[str, object] = {"video_path": f"{root}/{target.file('video', clip.clip_id)}", "caption": clip.prompt}
     if target.names_references:
         before = f"{root}/" if root.is_absolute() else ""  # a relative reference counts from the list
         voice = [{"type": "audio", "path": before + target.file("voice", clip.clip_id)}] * clip.voiced
         row["references"] = [{"type": "image", "path": before + target.file("reference", clip.clip_id)}, *voice]
-    return f"{_recipes.json_line(row)}\n".encode()
+    return row
 
 
 def _configure(target: Target, contents: _recipes.Contents, sizes: Collection[Size]) -> Mapping[str, str]:

@@ -1,10 +1,12 @@
 """The step of a build that exports clips for ``--for``, or updates the export of an earlier run."""
 
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.compute as pc
 from rich.console import Console
 
 from faceloom.building._request import Request
@@ -13,7 +15,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._frames import as_option
-from faceloom.curation.exports._precuts import can_precut
+from faceloom.curation.exports._precuts import can_precut, remove_leftovers
 from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of
@@ -35,8 +37,7 @@ from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.decisions import DECISIONS_NAME
 from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.storage import remove_folder
-from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import is_remote
 
 
@@ -66,7 +67,7 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     """Bring the export up to date. ``count`` gets the number of blocks whose outcomes are read, and of all blocks."""
     request, options = setup.request, setup.options
     if request.target is None:
-        remove_folder(request.dataset / _PRECUT_FOLDER)
+        remove_leftovers(request.dataset)
         return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
     assert options is not None
     plan = prepare(
@@ -76,12 +77,17 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
         checksums = _load_checksums(setup)
         if copied := _cut(plan, request.address, setup.console, checksums):
             setup.say([f"took over {counted(copied, 'exported clip')} from {request.reuse}"])
-    remove_folder(request.dataset / _PRECUT_FOLDER)  # the clips that were left out
-    exported = 0
-    for done, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
-        exported += table["outcome"].to_pylist().count("exported")
-        count(done, plan.parts)
-    return Exported(exported, list(outcome_lines(plan, read_outcomes(plan.out, plan.parts))))
+    remove_leftovers(request.dataset)  # the clips that were left out
+    exported = []
+
+    def read() -> Iterator[pa.Table]:
+        for table in read_outcomes(plan.out, plan.parts):
+            exported.append(table["outcome"].to_pylist().count("exported"))
+            count(len(exported), plan.parts)
+            yield table
+
+    lines = list(outcome_lines(plan, read()))
+    return Exported(sum(exported), lines)
 
 
 def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Checksums | None) -> int:
@@ -141,7 +147,7 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
         _cut_as_recorded(plan, address)
     after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
     tables = read_outcomes(plan.out, plan.parts) if cut else ()
-    failed = [row for table in tables for row in table.to_pylist() if row["outcome"] == "failed"]
+    failed = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
     return [
         plan._followed.summary(after.count_outside(before), before.count_outside(after)) or unchanged,
         *plan._followed.notes(plan.target),

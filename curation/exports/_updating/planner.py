@@ -1,6 +1,6 @@
 """Compares an export with what it should hold, and names one action for each clip that differs. Writes nothing."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cache, cached_property
@@ -16,13 +16,16 @@ from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._recaptioning import find_outdated
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._references.origins import KINDS, has_origins
-from faceloom.curation.exports._references.samples import Chosen, kept_samples
+from faceloom.curation.exports._references.samples import Chosen
 from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refused, read_state
-from faceloom.curation.exports.outcomes import _open_fragments, committed_parts, drivers_of
+from faceloom.curation.exports._updating.left_out import SCHEMA, LeftOut
+from faceloom.curation.exports.outcomes import _STATE, _open_fragments, committed_parts, drivers_of
 from faceloom.curation.exports.targets import ASIDE
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.columns import Sources
 from faceloom.shards._format.cuts import find_twins
-from faceloom.shards._format.left_out import despite, reasons_of, unwanted
+from faceloom.shards._format.id_index import is_among
+from faceloom.shards._format.left_out import despite, unwanted
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards._format.verdicts import list_withheld
 from faceloom.shards.dataset import DatasetRecord
@@ -32,7 +35,6 @@ Scope = Literal["takedowns", "review", "all", "run"]
 for a caller that can cut what takes their place. ``run`` is ``all`` while clips are cut: samples and captions are settled."""
 _LENDERS = [f"{kind}_sample" for kind in KINDS]
 _COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDERS]
-_OF_SAMPLES = pa.schema(dict.fromkeys(("clip_id", "dataset"), pa.string()))
 _Row = dict[str, Any]
 
 
@@ -56,7 +58,7 @@ class Changes:
     base: DatasetRecord
     parts: list[int]
     chosen: frozenset[str] | None
-    left_out: Mapping[str, Reason]
+    left_out: LeftOut
     stale: list[int]
     """Further parts, which were cut from blocks that the dataset no longer has. All their clips go."""
     actions: dict[int, dict[str, Action]] = field(default_factory=dict)
@@ -68,6 +70,8 @@ class Changes:
     """By part, the failed clips that are worth another try."""
     recaptioned: set[int] = field(default_factory=set)
     """The parts whose prompts may be outdated."""
+    settled: int = 0
+    """The number of rows that do not wait to be cut, after the actions."""
 
     @property
     def done(self) -> frozenset[int]:
@@ -105,27 +109,26 @@ class _Planner:
     def plan(self) -> Changes:
         changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
         has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
+        samples = self._read_samples(self._parts)
         for part in self._parts:
-            self._plan_part(part, changes, has_clips)
+            self._plan_part(part, None if self._scope == "run" else next(samples), changes, has_clips)
         if self._parts and self._scope in ("review", "all"):
             outdated = find_outdated(self._dataset, self._out, self._target, self._record.caption, self._parts)
             changes.recaptioned.update(part for part, _ in outdated)
             changes.recaptioned.update(part for part, own in changes.actions.items() if Action.RESTORE in own.values())
         return changes
 
-    def _find_reasons(self) -> dict[str, Reason]:
+    def _find_reasons(self) -> LeftOut:
         """A copy takes the place of a better clip that is not chosen, has failed or is unfit."""
         left_out, missing = self._sources.left_out, set[str]()
-        if better := set(left_out["instead"].combine_chunks().flatten().to_pylist()):
-            missing = set() if self._wanted is None else better - self._wanted
+        if len(better := left_out["instead"].combine_chunks().flatten()):
+            missing = set() if self._wanted is None else set(better.to_pylist()) - self._wanted
             for rows in map(self._read, self._parts):
-                unexported = rows.filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
+                unexported = rows.select(_STATE).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
                 missing.update(row["clip_id"] for row in unexported if read_state(row) in (State.FAILED, State.UNFIT))
-        dropped, shared = set(self._sources.barred["clip_id"].to_pylist()), cache(Reason)
-        messages = reasons_of(despite(left_out, pa.array(missing, pa.string())))
-        return {
-            clip: shared(State.DROPPED if clip in dropped else State.UNWANTED, text) for clip, text in messages.items()
-        }
+        rows = despite(left_out, pa.array(missing, pa.string()))
+        states = pc.if_else(is_among(rows["clip_id"], self._sources.barred["clip_id"]), State.DROPPED, State.UNWANTED)
+        return LeftOut(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
 
     def _keep_twins(self) -> Iterator[str]:
         """Let clips that have files stand for the samples that are the same under new ids. Yields these clips."""
@@ -134,49 +137,56 @@ class _Planner:
         parts = {row["part"] for pair in twins for row in pair}
         rows = (row for part in parts.intersection(self._parts) for row in self._read(part).to_pylist())
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
-        pairs = [(old["clip_id"], new["clip_id"]) for old, new in twins if old["clip_id"] in states]
-        for old, new in sorted(pairs, key=lambda pair: states[pair[0]] is State.ASIDE):
-            is_wanted = new not in self._left_out and (self._wanted is None or new in self._wanted)
-            if is_wanted and new not in states and old in self._left_out:
-                del self._left_out[old]
-                self._left_out[new] = Reason(State.TWIN, f"is exported as {old}")
-                yield old
+        pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
+        left_out, standing = {clip for part in parts for clip in self._left_out.of_part(part)}, {}
+        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] is State.ASIDE):
+            is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
+            if is_wanted and new not in states and old in left_out:
+                left_out ^= {old, new}
+                standing[old] = {"clip_id": new, "part": part, "state": State.TWIN, "message": f"is exported as {old}"}
+        others = self._left_out.rows.filter(~pc.field("clip_id").isin(pa.array([*standing], pa.string())))
+        self._left_out = LeftOut(pa.concat_tables([others, pa.Table.from_pylist([*standing.values()], SCHEMA)]))
+        yield from standing
 
-    def _plan_part(self, part: int, changes: Changes, has_clips: Callable[[], bool]) -> None:
-        fragment = self._read(part)
+    def _plan_part(self, part: int, stored: pa.Table | None, changes: Changes, has_clips: Callable[[], bool]) -> None:
+        """``stored`` has the part's samples, unless they are settled."""
+        fragment, left_out = self._read(part), self._left_out.of_part(part)
         ids = set(fragment["clip_id"].to_pylist())
-        samples = ids if self._scope == "run" else set(self._samples[part]["clip_id"].to_pylist())
+        samples = ids if stored is None else set(stored["clip_id"].to_pylist())
         wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
-        gone, bereft = ids - samples, set(self._find_bereft(part, fragment, ids - samples))
-        forgotten, borrowing = gone | (ids - wanted), set(self._find_borrowers(fragment))
+        gone, bereft = ids - samples, set(self._find_bereft(stored, fragment, ids - samples))
+        forgotten, borrowing = gone | (ids - wanted), set(self._find_borrowers(fragment, left_out))
         # Most clips stay exported, and cost no Python row.
-        named = pa.array([*forgotten, *bereft, *borrowing, *filter(self._left_out.__contains__, ids)], pa.string())
+        named = pa.array([*forgotten, *bereft, *borrowing, *left_out], pa.string())
         is_open = pc.or_(pc.is_in(fragment["clip_id"], named), pc.not_equal(fragment["outcome"], "exported"))
+        changes.settled += len(ids - forgotten)
+        lends = self._is_untraced(fragment)
         for row in fragment.filter(is_open).to_pylist():
             clip, state = row["clip_id"], read_state(row)
             if clip in forgotten:
                 action: Action | None = Action.FORGET
-            elif clip in bereft or (clip in borrowing and clip not in self._left_out):
-                action = Action.LEAVE_OUT if clip in self._left_out else Action.CUT_FOR_REFERENCE
+            elif clip in bereft or (clip in borrowing and clip not in left_out):
+                action = Action.LEAVE_OUT if clip in left_out else Action.CUT_FOR_REFERENCE
             else:
-                action = self._choose_action(row, state, lends=self._is_untraced(fragment))
+                action = self._choose_action(row, state, left_out.get(clip), lends=lends)
             if action is not None:
                 changes.actions.setdefault(part, {})[clip] = action
             elif state is State.FAILED and is_refused(row["stage"], row["error"], has_clips()):
                 changes.refused.setdefault(part, set()).add(clip)
             if action in (Action.CUT, Action.CUT_FOR_REFERENCE) or (action is None and state is State.WAITING):
                 changes.lacking.add(part)
+                changes.settled -= 1
         changes.erased |= gone | bereft
         if wanted - ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
 
-    def _choose_action(self, row: _Row, state: State, *, lends: bool) -> Action | None:
+    def _choose_action(self, row: _Row, state: State, reason: Reason | None, *, lends: bool) -> Action | None:
         """For a clip that the dataset still has. One that ``lends`` its image even if it is unfit must record a drop."""
-        if (reason := self._left_out.get(row["clip_id"])) is None:
+        if reason is None:
             if state is State.ASIDE:
                 return Action.RESTORE if self._is_whole(row) else Action.CUT
             return Action.CUT if state in (State.DROPPED, State.UNWANTED, State.TWIN) else None
-        if state is State.EXPORTED and not self._follows(row["clip_id"]):
+        if state is State.EXPORTED and not self._follows(row["clip_id"], reason):
             return None
         if state is State.UNFIT and not (lends and reason.state is State.DROPPED):
             return None
@@ -184,17 +194,17 @@ class _Planner:
             return None if (state, row["message"]) == (State.ASIDE, reason.message) else Action.SET_ASIDE
         return None if (state, row["message"]) == reason else Action.LEAVE_OUT
 
-    def _follows(self, clip: str) -> bool:
+    def _follows(self, clip: str, reason: Reason | None) -> bool:
         """Whether the dataset leaves ``clip`` out for a reason within the scope."""
-        if clip not in self._left_out:
+        if reason is None:
             return False
         if self._scope == "takedowns":
             return clip in self._withheld
-        return self._scope != "review" or self._left_out[clip].state is State.DROPPED
+        return self._scope != "review" or reason.state is State.DROPPED
 
-    def _find_bereft(self, part: int, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
+    def _find_bereft(self, stored: pa.Table | None, fragment: pa.Table, gone: set[str]) -> Iterator[str]:
         """The clips whose reference, voice or other video may be from something that the dataset no longer has."""
-        if self._scope == "run":
+        if stored is None:
             return
         yield from (clip for clip, lender in _list_loans(fragment) if lender not in self._stored)
         if gone and self._is_untraced(fragment):
@@ -204,18 +214,18 @@ class _Planner:
         if self._target.paired and self._scope == "takedowns":
             if (drivers := drivers_of(fragment)) is None:
                 yield from fragment["clip_id"].to_pylist()
-            corpora = self._samples[part]["dataset"].unique().to_pylist()
+            corpora = stored["dataset"].unique().to_pylist()
             yield from (clip for clip, path in (drivers or {}).items() if self._taken_down.has_file(path, corpora))
 
-    def _find_borrowers(self, fragment: pa.Table) -> Iterator[str]:
+    def _find_borrowers(self, fragment: pa.Table, left_out: Mapping[str, Reason]) -> Iterator[str]:
         """The clips whose reference or voice is from a sample that the export may no longer show."""
         for clip, lender in _list_loans(fragment):
             if lender in self._hidden or (self._wanted is not None and lender not in self._wanted):
                 yield clip
-        if self._left_out and self._is_untraced(fragment):
+        if left_out and self._is_untraced(fragment):
             rows, ever, newly = fragment.to_pylist(), set(), set()
             for row in rows:
-                if (reason := self._left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
+                if (reason := left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
                     ever.add(row["source_key"])
                     if read_state(row) not in (State.ASIDE, State.DROPPED):
                         newly.add(row["source_key"])
@@ -253,15 +263,16 @@ class _Planner:
 
     @cached_property
     def _hidden(self) -> set[str]:
-        return set(filter(self._follows, unwanted(self._sources.left_out).to_pylist()))
-
-    @cached_property
-    def _samples(self) -> list[pa.Table]:
-        return list(kept_samples(self._dataset, self._base.manifest.blocks, _OF_SAMPLES))
+        clips = unwanted(self._sources.left_out).to_pylist()
+        return {clip for clip in clips if self._follows(clip, self._left_out.get(clip))}
 
     @cached_property
     def _stored(self) -> ClipIds:
-        return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in self._samples))
+        samples = self._read_samples(range(self._base.manifest.blocks))
+        return ClipIds(chain.from_iterable(rows["clip_id"].to_pylist() for rows in samples))
+
+    def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
+        yield from ClipTable(self._dataset, parts).samples(["dataset"], self._taken_down)
 
 
 def _list_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:

@@ -176,18 +176,19 @@ class _Writer:
             remove_files(out, target, changes.erased)
         with changing(out, target):
             for part, fragment in _read_fragments(out, sorted(changes.actions)):
-                _store_fragment(out, part, self._change_rows(fragment, changes.actions[part]))
+                _store_fragment(out, part, self._change_rows(part, fragment))
             follow_rows(out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased)
 
-    def _change_rows(self, fragment: pa.Table, actions: Mapping[str, Action]) -> pa.Table:
-        rows = (self._change_row(row, actions.get(row["clip_id"])) for row in fragment.to_pylist())
+    def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
+        actions, left_out = self._changes.actions[part], self._changes.left_out.of_part(part)
+        rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
         changed, drivers = pa.Table.from_pylist([*filter(None, rows)], fragment.schema), drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
             return changed
         erased = self._changes.erased
         return with_drivers(changed, {clip: path for clip, path in (drivers or {}).items() if clip not in erased})
 
-    def _change_row(self, row: _Row, action: Action | None) -> _Row | None:
+    def _change_row(self, row: _Row, action: Action | None, left_out: Mapping[str, Reason]) -> _Row | None:
         if action is None:
             return row
         if action is Action.RESTORE:
@@ -196,11 +197,11 @@ class _Writer:
         clip, was_exported = row["clip_id"], row["outcome"] == "exported"
         if action is Action.SET_ASIDE:
             self._followed.set_aside += was_exported
-            return row | {"outcome": "left out", "stage": State.ASIDE, "message": self._changes.left_out[clip].message}
+            return row | {"outcome": "left out", "stage": State.ASIDE, "message": left_out[clip].message}
         self._followed.removed += was_exported and action not in _WAITS and self._changes.scope != "takedowns"
         if action is Action.FORGET:
             return None
-        reason = _WAITS.get(action) or self._changes.left_out[clip]
+        reason = _WAITS.get(action) or left_out[clip]
         return without_files(row, reason.message) | {"stage": reason.state}
 
     def _change_prompts(self) -> None:
