@@ -75,7 +75,7 @@ def main() -> None:
         _write_videos(request.footage, given.videos)
         worker = type("Worker", (StandIn,), {"template": pickle.loads(template.read_bytes())})  # noqa: S301 - our own
         run.FaceWorker = run.FlowWorker = ray.remote(worker)
-        stills._run_job = search_without_pixels
+        stills._run_task = search_without_pixels
         if given.by_block:
             run.Runner._decide_blocks = lambda runner: _run_by_block(runner, worker)
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)

@@ -2,6 +2,8 @@
 
 They are counted on a mock S3 with 20 ms of delay, in real builds of two sizes and in their repetitions. A block has one short
 clip of the demo's footage. Leases are renewed by time, and do not count.
+
+With ``--for``, it counts those of the export instead, for each further clip and block, with what face workers store for it.
 """
 
 import argparse
@@ -15,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -34,10 +37,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--blocks", type=int, nargs=2, default=[2, 6])
     parser.add_argument("--checkout", type=Path, default=Path(__file__).parents[1])
+    parser.add_argument("--for", dest="target")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, s3_endpoint() as s3, s3.fault("", lambda *_: time.sleep(_DELAY_S)):
         command = partial(_run, given.checkout, s3.environment, "-m", "faceloom")
-        print(json.dumps(count_requests(s3, Path(folder), command, given.blocks)))
+        count = partial(count_export_requests, target=given.target) if given.target else count_requests
+        print(json.dumps(count(s3, Path(folder), command, given.blocks)))
 
 
 def count_requests(
@@ -58,9 +63,35 @@ def count_requests(
     return {run: {kind: n / further for kind, n in counts.most_common() if n} for run, counts in found.items()}
 
 
+def count_export_requests(
+    s3: Endpoint, folder: Path, command: Callable[..., object], sizes: Sequence[int], target: str
+) -> dict[str, dict[str, float]]:
+    """The same for each further ``clip`` and ``block`` of an export. The larger size is a multiple of the smaller."""
+    footage, (few, many) = str(fetched.model("demo/carphone_pristine.mp4")), sizes
+
+    def count(clips: int, blocks: int) -> Counter[str]:
+        manifest = folder / f"{clips}-{blocks}.parquet"
+        write_manifest([Clip("talks", f"{number}.mp4", footage, 0.0, 1.4) for number in range(clips)], manifest)
+        settings = *_SETTINGS, "copies.keep=all", f"run.block_clips={clips // blocks}"
+        options = "--for", target, "--frames", "17", "--size", "176x144", *(f"--set={each}" for each in settings)
+        s3.empty()
+        s3.lines.clear()
+        command("build", manifest, "--out", f"s3://{BUCKET}/build", *options)
+        assert s3.count(r"PUT .*/export/.*\.mp4") == clips
+        first, *_, last = (at for at, line in enumerate(s3.lines) if re.match(r"PUT .*/export\.json", line))
+        lines = [line for at, line in enumerate(s3.lines) if first <= at <= last or "clips-in-progress" in line]
+        return Counter(_classify(line) for line in lines if "driver." not in line)
+
+    counts = count(few, few), count(many, few), count(many, many)
+    return {
+        unit: {kind: (more[kind] - less[kind]) / (many - few) for kind in more | less if more[kind] != less[kind]}
+        for unit, (less, more) in zip(("clip", "block"), pairwise(counts), strict=True)
+    }
+
+
 def _classify(request: str) -> str:
     """Such as ``GET ledger``."""
-    folder = re.search(r"/dataset/([\w.]+)", request)
+    folder = re.search(r"/(?:dataset|export)/([\w.-]+)", request)
     return "listing" if "list-type" in request else f"{request.split()[0]} {folder[1] if folder else 'other'}"
 
 

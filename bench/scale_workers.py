@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from bench.copies import _LOOKS, _make_up
 from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._stills.runner import _run_job, _Search
+from faceloom.curation._stills.runner import _run_task, _Search
 from faceloom.curation._writing import Written, write_block
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._precuts import Precut
@@ -176,7 +176,7 @@ def search_without_pixels(*arguments: Any) -> Any:
         return _FILES["face.jpg"]
 
     with patch.object(_Search, "_cut", cut), patch(f"{_Search.__module__}._load_checker", str):
-        return _run_job(*arguments)
+        return _run_task(*arguments)
 
 
 @cache

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -16,15 +16,16 @@ from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.people import people_of
 from faceloom.curation._analyse.store import NotAnalysed, Store, results_in
-from faceloom.curation._analyse.tables import CENSUS, EMBEDDINGS, PARTS
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBEDDINGS, EMBLEMS, OVERLAYS, PANELS, PARTS
 from faceloom.curation._clock import StepClock
+from faceloom.curation._stills.stored_rows import read_clips
 from faceloom.curation._vision.character import face_height_px
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, Face, Region
-from faceloom.shards._format.analysis import BlockAnalysis, Tables, record_path
+from faceloom.shards._format.analysis import Tables, read_record, record_path
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.photos import PHOTO_S
 
@@ -33,6 +34,8 @@ Lane = Mapping[str, Any]
 _BLINKS, _SMILES = [9, 10], [44, 45]  # among the blendshapes
 _LIPS = 13, 14
 _MOST_OF_LANE = 40
+_TABLES = {each.name for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS)}
+"""All that is asked of the store here."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -58,19 +61,21 @@ class Frame:
 
 @dataclass(frozen=True)
 class FrameFinder:
-    """Reads the analysis of the dataset ``root``."""
+    """Reads the analysis of the dataset ``root``. The sha256 of a block's fragment in ``ledgers`` spares reading it."""
 
     root: Path
     config: CurationConfig
     canonical: CanonicalFace
+    ledgers: Mapping[int, str] = field(default_factory=dict)
 
     def find(self, lanes: Sequence[Lane]) -> Iterator[Frame]:
         """A lane whose analysis a takedown has removed has none. Raises :class:`UserError` if that is damaged."""
         for part, of_part in groupby(sorted(lanes, key=itemgetter("part", "clip_id", "lane_id")), itemgetter("part")):
             if has_file(self.root, record_path(Path(), part).as_posix()):
-                analysis = BlockAnalysis(self.root, part)
-                for clip, of_clip in groupby(of_part, itemgetter("clip_id")):
-                    yield from self._in_clip(clip, analysis.of_clip(clip), list(of_clip))
+                clips = {clip: list(own) for clip, own in groupby(of_part, itemgetter("clip_id"))}
+                record = read_record(self.root, part, self.ledgers.get(part))
+                for clip, tables in read_clips(self.root, part, record, _TABLES, clips).items():
+                    yield from self._in_clip(clip, tables, clips[clip])
 
     def _in_clip(self, clip: str, tables: Tables, lanes: Sequence[Lane]) -> Iterator[Frame]:
         shots = list(results_in(tables, CENSUS))

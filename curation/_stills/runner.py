@@ -1,4 +1,4 @@
-"""Finds the stills of each person in a task of its own, which writes their pictures into the dataset."""
+"""Finds the stills of one or a few people in a task, which writes their pictures into the dataset."""
 
 import hashlib
 import io
@@ -7,13 +7,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
+from itertools import chain, islice
 from pathlib import Path
 
 import pyarrow as pa
+import ray
 from PIL import Image
 
 from faceloom.curation._analyse.embeddings import in_shares
-from faceloom.curation._pipeline.judged import Judged, Opener
+from faceloom.curation._pipeline.judged import COLUMNS, Finder, Judged, Opener
 from faceloom.curation._pipeline.pictures import read_pictures
 from faceloom.curation._stills.checks import Checker, Unfit, check_face, crop_anyway
 from faceloom.curation._stills.cropping import FRAMINGS
@@ -25,11 +27,12 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Box
-from faceloom.runtime._tasks import map_tasks
+from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.runtime.cluster import connect
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.stills import SCHEMA, STILLS_FOLDER, Still, reject_still
-from faceloom.shards._format.storage import make_folder, read_bytes, remove_files, write_atomic
+from faceloom.shards._format.storage import make_folder, map_parts, read_bytes, remove_files, write_atomic
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import current
 from faceloom.weights.models import model_path
@@ -38,6 +41,8 @@ from faceloom.weights.node_models import bring_to_node
 _FEW_PEOPLE = 4
 """For no more than these, starting Ray and the networks in each worker would take longer than the work."""
 _TRIES_PER_STILL, _FEWEST_TRIES, _OPEN_SOURCES = 6, 20, 4
+_FEWEST_TASKS, _MOST_IN_TASK = 64, 16
+"""People share a task if that leaves so many tasks, and one for every other block, since a cluster fits its footage."""
 _TASK_BYTES = 3 << 29
 """For the networks and the largest photo."""
 _DEATHS_AT_PICTURE, _DEATHS_IN_TASK = 2, 20
@@ -46,7 +51,7 @@ ALIKE = "nearly_the_same", "another still has this pose in this scene"
 
 @dataclass(frozen=True)
 class Job:
-    """A person who should have ``wanted`` stills from these ``lanes``, whose ``sources`` are given by their ids.
+    """A person who should have ``wanted`` stills from these ``lanes``. ``ledgers`` has the sha256 of their blocks.
 
     ``kept`` are their rows of :func:`judge_stills`, and ``tried`` all rows of the lanes. A still whose id a reviewer has
     ``dropped``, perhaps in an earlier build, does not count. No rule holds for a photo that they have ``approved``.
@@ -54,7 +59,7 @@ class Job:
 
     wanted: int
     lanes: pa.Table
-    sources: Mapping[str, Judged]
+    ledgers: Mapping[int, str]
     kept: Sequence[Still]
     tried: Sequence[Still]
     dropped: frozenset[str]
@@ -72,13 +77,29 @@ def describe_lane(lane: Lane) -> Still:
     return {name: lane.get(name) for name in SCHEMA.names} | {"still_id": lane["lane_id"]}
 
 
-def run_jobs(dataset: Path, jobs: Sequence[Job], address: str | None) -> Iterator[list[Still]]:
-    """The new and changed rows of each job. Raises :class:`UserError` and ``OSError``."""
-    if len(jobs) > _FEW_PEOPLE or (address and jobs[1:]):
+def find_sources(dataset: Path, finder: Finder, lanes: pa.Table) -> dict[str, Judged]:
+    """By the id of each of ``lanes``. Each block is read by itself, because the catalogue needs the record of all."""
+    clips = dict(zip(lanes["lane_id"].to_pylist(), lanes["clip_id"].to_pylist(), strict=True))
+    parts = lanes.group_by("part", use_threads=False).aggregate([("clip_id", "list")]).to_pydict()
+    asked = dict(zip(parts["part"], parts["clip_id_list"], strict=True))
+    blocks = map_parts(dataset, lambda part: ClipTable(dataset, [part]).find(asked[part], COLUMNS), sorted(asked))
+    rows = [row for block in blocks for row in block.values()]
+    found = finder.find(rows, [row["part"] for row in rows])
+    sources = {row["clip_id"]: source for row, source in zip(rows, found, strict=True)}
+    return {lane: sources[clip] for lane, clip in clips.items()}
+
+
+def run_jobs(dataset: Path, jobs: Iterator[Job], count: int, address: str | None) -> Iterator[list[Still]]:
+    """The new and changed rows of each of so many jobs. Raises :class:`UserError` and ``OSError``."""
+    if count > _FEW_PEOPLE or (address and count > 1):
         connect(address)
     make_folder(dataset / STILLS_FOLDER)
-    run = partial(_run_job, dataset.absolute(), json.dumps(DatasetRecord.load(dataset).config))
-    return map_tasks(run, jobs, "task", memory_bytes=_TASK_BYTES, retries=_DEATHS_IN_TASK)
+    record = DatasetRecord.load(dataset)
+    size = min(_MOST_IN_TASK, max(1, count // max(_FEWEST_TASKS, record.manifest.blocks // 2)))
+    run = partial(_run_task, dataset.absolute(), json.dumps(record.config), Finder(dataset))
+    shares, tasks = iter(lambda: list(islice(jobs, size)), []), -(-count // size)
+    done = map_tasks(run, shares, "task", tasks, memory_bytes=_TASK_BYTES, retries=size * _DEATHS_IN_TASK)
+    return chain.from_iterable(done)
 
 
 @lru_cache(maxsize=1)
@@ -86,13 +107,23 @@ def _load_checker(settings: str) -> Checker:
     return Checker(recorded_config(json.loads(settings)))
 
 
-def _run_job(dataset: Path, settings: str, job: Job) -> list[Still]:
-    with closing(Opener(current().config, _OPEN_SOURCES)) as opener:
-        return _Search(dataset, settings, job, opener).run()
+def _run_task(dataset: Path, settings: str, finder: Finder, jobs: Sequence[Job]) -> list[list[Still]]:
+    def search(job: Job) -> list[Still]:
+        with closing(Opener(current().config, _OPEN_SOURCES)) as opener:
+            return _Search(dataset, settings, job, finder, opener).run()
+
+    return list(map(search, jobs))
+
+
+def _name_attempt() -> bytes:
+    """After a death, Ray repeats a task under its id. After an outage, whose mark cannot be removed, it gets another."""
+    is_worker = is_connected() and ray.get_runtime_context().worker.mode == ray.WORKER_MODE
+    return ((is_worker and ray.get_runtime_context().get_task_id()) or "x").encode()
 
 
 class _Search:
-    def __init__(self, dataset: Path, settings: str, job: Job, opener: Opener) -> None:
+    def __init__(self, dataset: Path, settings: str, job: Job, finder: Finder, opener: Opener) -> None:
+        self._sources = find_sources(dataset, finder, job.lanes)
         self._dataset, self._settings, self._job, self._opener = dataset, settings, job, opener
         self._config = recorded_config(json.loads(settings))
         self._new: list[Still] = []
@@ -113,7 +144,8 @@ class _Search:
     def _list_frames(self) -> tuple[list[Frame], list[Frame]]:
         """The approved photos, and the others that are worth decoding. A lane without any gets a row that says why."""
         bring_to_node({"face_landmarker": "census"})
-        finder = FrameFinder(self._dataset, self._config, read_geometry(model_path("face_landmarker", "census")))
+        canonical = read_geometry(model_path("face_landmarker", "census"))
+        finder = FrameFinder(self._dataset, self._config, canonical, self._job.ledgers)
         rows = *self._job.tried, *self._job.kept
         known = {row["still_id"] for row in rows if not (row["outcome"] == "rejected" and self._is_approved(row))}
         approved, frames, unfit = [], [], {}
@@ -163,15 +195,15 @@ class _Search:
     def _try(self, frame: Frame, held: Sequence[Still]) -> Still:
         """A mark counts the processes that have died at this picture. It goes with the unlisted files at the latest."""
         row, checker, folder = self._begin_row(frame), _load_checker(self._settings), self._dataset / STILLS_FOLDER
-        mark, deaths = folder / f"{row['still_id']}.txt", 0
+        mark, attempt, deaths = folder / f"{row['still_id']}.txt", _name_attempt(), 0
         with suppress(FileNotFoundError):
-            deaths = len(read_bytes(mark))
+            deaths = read_bytes(mark).count(attempt)
         if deaths >= _DEATHS_AT_PICTURE:
             row = reject_still(
                 row, "WorkerDied", "the process died at this picture, perhaps for lack of memory", "failed"
             )
         else:
-            write_atomic(mark, b"x" * (deaths + 1))
+            write_atomic(mark, attempt * (deaths + 1))
             try:
                 data = self._cut(frame, row, held, checker)
             except Exception as error:
@@ -186,7 +218,7 @@ class _Search:
 
     def _cut(self, frame: Frame, row: Still, held: Sequence[Still], checker: Checker) -> bytes:
         """The JPEG file. What is found is added to ``row``. Raises :class:`Unfit`, and like :func:`read_pictures`."""
-        source, times_s = self._job.sources[row["lane_id"]], [frame.time_s or 0.0] if frame.overlays else frame.near_s
+        source, times_s = self._sources[row["lane_id"]], [frame.time_s or 0.0] if frame.overlays else frame.near_s
         pictures = [*read_pictures(self._opener, source, times_s, decomb=frame.is_combed)]
         picture = pictures[len(pictures) // 2]
         row["look"] = take_look(picture, frame.face.box)
@@ -216,7 +248,7 @@ class _Search:
             return []
         lane, times_s = frame.lane["lane_id"], choose_times(frame.time_s, frame.lane["t0_s"], frame.lane["t1_s"])
         if (key := (lane, times_s[0])) not in self._stickers:
-            pictures = read_pictures(self._opener, self._job.sources[lane], times_s)
+            pictures = read_pictures(self._opener, self._sources[lane], times_s)
             self._stickers[key] = find_loops(pictures, frame.face.box)
         return self._stickers[key]
 
@@ -226,7 +258,7 @@ class _Search:
             "face": in_shares(frame.face.box, frame.size),
             "statistics": {**frame.statistics},
         }
-        return row | {"still_id": name_still(self._job.sources[frame.lane["lane_id"]], row)}
+        return row | {"still_id": name_still(self._sources[frame.lane["lane_id"]], row)}
 
 
 def _describe_crop(crop: list[int]) -> Still:

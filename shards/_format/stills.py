@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 from faceloom.errors import UserError
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, Place, in_force, read_decisions
+from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.inventory import expect_files, find_file
 from faceloom.shards._format.left_out import DROPPED, OTHER_PERSON, REPLACED
 from faceloom.shards._format.people import lane_names, read_people
@@ -108,6 +109,8 @@ def remove_unlisted(root: Path, stills: pa.Table) -> None:
 
 def follow_lanes(stills: pa.Table, before: pa.Table, after: pa.Table) -> pa.Table:
     """The ``stills`` whose lanes stay if the table of people changes, also under another id."""
+    if pc.all(is_among(stills["lane_id"], after["lane_id"]), min_count=0).as_py():
+        return stills
     names = lane_names(before).take(pc.index_in(stills["lane_id"], before["lane_id"]))
     at = pc.coalesce(pc.index_in(stills["lane_id"], after["lane_id"]), pc.index_in(names, lane_names(after)))
     return with_columns(stills.filter(at.is_valid()), lane_id=after["lane_id"].take(at.drop_null()))
@@ -145,8 +148,9 @@ def judge_stills(
     if not len(kept := stills.filter(pc.equal(stills["outcome"], "kept"))):
         return []
     people = read_people(root, OF_LANES) if people is None else people
-    kept = kept.filter(pc.is_in(kept["lane_id"], people["lane_id"]))
-    lanes = people.take(pc.index_in(kept["lane_id"], people["lane_id"]))
+    own = people.filter(pc.is_in(people["lane_id"], kept["lane_id"]))  # so that no hash table has all lanes
+    kept = kept.filter(pc.is_in(kept["lane_id"], own["lane_id"]))
+    lanes = own.take(pc.index_in(kept["lane_id"], own["lane_id"]))
     decisions = in_force(read_decisions(root)) if decisions is None else decisions
     verdicts = judge_lanes(with_columns(lanes, clip_id=kept["still_id"]), people, decisions)
     replaced, wanted, taken = read_replaced(root).among(lanes), count_wanted(stills), Counter[str]()

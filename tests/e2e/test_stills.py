@@ -3,6 +3,7 @@
 import json
 import shutil
 import sys
+from unittest.mock import Mock
 
 import cv2
 import numpy as np
@@ -13,13 +14,15 @@ from PIL import Image, ImageOps
 
 from faceloom.building._stills.run import Wishes, update_stills
 from faceloom.building._update import update_export
+from faceloom.curation._stills import runner
 from faceloom.curation._stills.checks import Checker
 from faceloom.curation._stills.frames import FrameFinder
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.shards._format.decisions import IN_DOUBT, Decision, append_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import anchors, place_of
-from faceloom.shards._format.stills import judge_stills, place_of_still, read_stills, write_stills
+from faceloom.shards._format.stills import count_wanted, judge_stills, place_of_still, read_stills, write_stills
+from faceloom.storage._outage import OutageError
 from faceloom.storage.location import location
 from tests import fetched
 from tests.e2e.command import BARE
@@ -174,6 +177,27 @@ def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build,
     update_stills(out / "dataset", Wishes(retry_failed=not upgraded), None)
     assert not rows_of(out, outcome="failed")
     assert still_of(out, "her.jpg")["sha256"] == her["sha256"]
+
+
+def test_outages_cost_no_still_of_people_who_share_a_task(out, build, monkeypatch):
+    before = {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")}
+    wanted, run_task = count_wanted(read_stills(out / "dataset")), runner._run_task
+    update_stills(out / "dataset", Wishes(0), None)
+
+    def run_until_it_works(*arguments):
+        for task in (b"first", b"second", b"third"):
+            with monkeypatch.context() as patch:
+                patch.setattr(runner, "_name_attempt", Mock(return_value=task))
+                patch.setattr(runner, "read_pictures", Mock(side_effect=OutageError))
+                with pytest.raises(OutageError):
+                    run_task(*arguments)
+        return run_task(*arguments)
+
+    monkeypatch.setattr(runner, "_FEWEST_TASKS", 1)
+    monkeypatch.setattr(runner, "_run_task", tasks := Mock(wraps=run_until_it_works))
+    update_stills(out / "dataset", Wishes(wanted), None)
+    assert {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")} == before
+    assert tasks.call_count == 1
 
 
 def test_stills_are_cut_exported_and_taken_down_on_s3(out, build, run, s3, tmp_path):

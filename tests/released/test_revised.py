@@ -10,7 +10,6 @@ import faceloom
 from faceloom.curation._reselect.block import Question
 from faceloom.curation._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
-from faceloom.curation.exports._precuts import Precut
 from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue import Catalogue
@@ -80,13 +79,6 @@ def test_its_inventory_notices_lost_decisions():
     (DATASET / "decisions.jsonl").unlink()
     with pytest.raises(UserError, match=r"decisions\.jsonl is missing"):
         faceloom.open(BUILT).count()
-
-
-def test_a_clip_in_progress_is_the_video_that_the_release_exported():
-    (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
-    exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
-    precut = Precut.read(waiting)
-    assert (precut.video, precut.frames) == (exported.read_bytes(), 17)
 
 
 @pytest.mark.e2e

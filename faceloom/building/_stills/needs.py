@@ -14,7 +14,7 @@ from faceloom.shards._format.decisions import in_force, read_decisions
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.photos import are_photos
 from faceloom.shards._format.replaced import read_replaced
-from faceloom.shards._format.stills import UNUSED, Still, judge_lanes, judge_stills, list_approved
+from faceloom.shards._format.stills import OF_LANES, UNUSED, Still, judge_lanes, judge_stills, list_approved
 
 MOST_STILLS = 100_000
 """Of a dataset, because the driver holds their rows."""
@@ -37,18 +37,22 @@ class Cast:
 
     def __init__(self, dataset: Path, wanted: int) -> None:
         self._dataset, self._wanted = dataset, wanted
-        self.people, self.decisions = read_people(dataset), in_force(read_decisions(dataset))
+        self.people, self.decisions = read_people(dataset, [*OF_LANES, "part"]), in_force(read_decisions(dataset))
         self.approved = list_approved(self.decisions)
-        lanes = read_replaced(dataset).without(self.people.filter(self.people["chosen"]))
-        dropped = judge_lanes(lanes, self.people, self.decisions).drops
-        lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
+        # There may be tens of millions of lanes, so only those of the people who are served are copied and sorted.
+        lanes = read_replaced(dataset).without(self.people)
+        lanes = lanes if pc.all(lanes["chosen"]).as_py() else lanes.filter(lanes["chosen"])
+        if dropped := judge_lanes(lanes, self.people, self.decisions).drops:
+            lanes = lanes.filter(~np.isin(np.arange(len(lanes)), list(dropped)))
+        self.lane_ids, counts = lanes["lane_id"], pc.value_counts(lanes["person"])
+        order = pc.sort_indices(pa.Table.from_struct_array(counts), [("counts", "descending"), ("values", "ascending")])
+        served = counts.field("values").take(order[: MOST_STILLS // wanted if wanted else 0])
+        self.served, self.unserved = len(served), len(counts) - len(served)
         # Ids are hashes, so the first lanes of a person are from all over the footage.
-        self.lanes = lanes.sort_by("lane_id").combine_chunks()
-        numbered = self.lanes.select(["person"]).append_column("row", [np.arange(len(lanes))])
-        groups = numbered.group_by("person", use_threads=False).aggregate([("row", "list"), ("row", "count")])
-        groups = groups.sort_by([("row_count", "descending"), ("person", "ascending")])
-        self._groups = groups.slice(0, MOST_STILLS // wanted if wanted else 0)
-        self.served, self.unserved = len(self._groups), len(groups) - len(self._groups)
+        self.lanes = lanes.filter(pc.is_in(lanes["person"], served)).sort_by("lane_id").combine_chunks()
+        numbered = self.lanes.select(["person"]).append_column("row", [np.arange(len(self.lanes))])
+        groups = numbered.group_by("person", use_threads=False).aggregate([("row", "list")])
+        self._groups = groups.take(pc.index_in(served, groups["person"]))
 
     def judge(self, stills: pa.Table) -> list[Still]:
         """See :func:`judge_stills`."""

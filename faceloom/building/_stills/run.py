@@ -15,8 +15,8 @@ from faceloom.building._prompts.stills import caption_stills
 from faceloom.building._stills.needs import MOST_STILLS, Cast, Need
 from faceloom.building._stills.summary import describe_stills
 from faceloom.curation._blame import is_defect
-from faceloom.curation._pipeline.judged import COLUMNS, Finder, Judged
-from faceloom.curation._stills.runner import ALIKE, Job, describe_lane, name_still, run_jobs
+from faceloom.curation._pipeline.judged import Finder
+from faceloom.curation._stills.runner import ALIKE, Job, describe_lane, find_sources, name_still, run_jobs
 from faceloom.curation._stills.variety import are_alike
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import Caption
@@ -24,7 +24,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.host._defects import identify_installation
 from faceloom.host._plural import counted
 from faceloom.runtime._runner import unwritable
-from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import are_photos
@@ -44,12 +44,14 @@ from faceloom.shards._format.stills import (
     write_stills,
 )
 from faceloom.shards._format.storage import file_names
+from faceloom.shards.dataset import DatasetRecord
 
 _SEARCHED, _COMPARED = b"searched", b"compared"
 """In the table's metadata: the stamps of the needs for which nothing more was found, and of the stills that differ."""
 _FAILED_WITH = b"failed_with"
 """There, too: the id of the installation, if a row has failed by a defect in the code. Another installation tries again."""
-_SAVE_EVERY_S = 60
+_SAVE_EVERY_S, _SAVE_GROWTH = 60, 1.5
+"""Each save writes all rows. So the pauses grow with the search, and all saves cost a few times the last."""
 
 
 @dataclass(frozen=True)
@@ -118,17 +120,17 @@ class _Update:
         if not needs:
             return
         photos = {row["lane_id"]: row for row in self._rows if row["time_s"] is None and not row["file"]}
-        known, saved_s = {row["still_id"] for row in self._rows}, time.monotonic()
-        for rows in run_jobs(self._dataset, self._plan_jobs(needs), address):
+        known, begun_s, due_s = {row["still_id"] for row in self._rows}, time.monotonic(), float(_SAVE_EVERY_S)
+        for rows in run_jobs(self._dataset, self._plan_jobs(needs), len(needs), address):
             for row in rows:
                 if (old := photos.get(row["lane_id"])) is not None:
                     self._rows.append(row | {name: old[name] for name in ("caption", "caption_source")})
                     old["outcome"] = UNUSED  # the new row takes its place in the table
                 elif row["still_id"] not in known:
                     self._rows.append(row)
-            if time.monotonic() - saved_s > _SAVE_EVERY_S:
+            if time.monotonic() - begun_s > due_s:
                 self._save()
-                saved_s = time.monotonic()
+                due_s = _SAVE_GROWTH * (time.monotonic() - begun_s) + _SAVE_EVERY_S
         self._searched = {need.stamp for need in self._cast.find_needs(self._table())}
 
     def reject_alike(self) -> bool:
@@ -164,7 +166,7 @@ class _Update:
         if not self._wanted:
             return Stills()
         chosen, table, cast = self._choose(), self._table(), self._cast
-        table = table.filter(pc.is_in(table["lane_id"], cast.lanes["lane_id"]))
+        table = table.filter(is_among(table["lane_id"], cast.lane_ids))
         lines = [*describe_stills(self._dataset, table, chosen, cast.served), *notes]
         if cast.unserved:
             lines.append(
@@ -202,7 +204,8 @@ class _Update:
         """The stored rows of the ``current`` lanes. If a source was decided again, they stay as long as its bytes do."""
         rows = follow_lanes(self._stored, self._cast.people, current)
         moved = pc.and_not(*(pc.is_in(current["lane_id"], each["lane_id"]) for each in (rows, self._stored)))
-        sources = self._find_sources(current.filter(moved))
+        lanes = current.filter(moved)
+        sources = find_sources(self._dataset, Finder(self._dataset), lanes) if len(lanes) else {}
         for row in rows.to_pylist():
             if row["lane_id"] not in sources or name_still(sources[row["lane_id"]], row) == row["still_id"]:
                 yield row
@@ -221,8 +224,8 @@ class _Update:
             elif source in captions and _has_own_caption(row):
                 row |= {"caption": None, "caption_source": None}
 
-    def _plan_jobs(self, needs: Sequence[Need]) -> list[Job]:
-        sources = self._find_sources(pa.concat_tables(need.lanes for need in needs))
+    def _plan_jobs(self, needs: Sequence[Need]) -> Iterator[Job]:
+        ledger = DatasetRecord.load(self._dataset).ledger
         tried = defaultdict[str, list[Still]](list)
         for row in self._rows:
             if row["outcome"] != UNUSED:
@@ -230,23 +233,10 @@ class _Update:
         verdicts = (each for each in self._cast.decisions if each.of == "still" and each.action != "caption")
         last = {place.sample: each.action for each in verdicts for place in each.places}
         dropped = frozenset(still for still, action in last.items() if still and action == "drop")
-        jobs = []
         for need in needs:
-            own = {lane: sources[lane] for lane in need.lanes["lane_id"].to_pylist()}
-            rows = [row for lane in own for row in tried[lane]]
-            jobs.append(Job(self._wanted, need.lanes, own, need.kept, rows, dropped, self._cast.approved))
-        return jobs
-
-    def _find_sources(self, lanes: pa.Table) -> dict[str, Judged]:
-        """By the id of each of ``lanes``."""
-        if not len(lanes):
-            return {}
-        clips = dict(zip(lanes["lane_id"].to_pylist(), lanes["clip_id"].to_pylist(), strict=True))
-        table = ClipTable(self._dataset, sorted(lanes["part"].unique().to_pylist()))
-        rows = list(table.find(clips.values(), COLUMNS).values())
-        found = Finder(self._dataset).find(rows, [row["part"] for row in rows])
-        sources = {row["clip_id"]: source for row, source in zip(rows, found, strict=True)}
-        return {lane: sources[clip] for lane, clip in clips.items()}
+            rows = [row for lane in need.lanes["lane_id"].to_pylist() for row in tried.get(lane, ())]
+            ledgers = {part: ledger[part] for part in need.lanes["part"].to_pylist() if part < len(ledger)}
+            yield Job(self._wanted, need.lanes, ledgers, need.kept, rows, dropped, self._cast.approved)
 
 
 def _has_defects(rows: pa.Table) -> bool:

@@ -1,5 +1,6 @@
 """The table ``embeddings``, on a film of two shots: two men side by side, then the same in each other's place."""
 
+import hashlib
 from dataclasses import replace
 
 import numpy as np
@@ -19,6 +20,7 @@ from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import _check_people
 from faceloom.errors import UserError
+from faceloom.shards._format.analysis import write_analysis
 from tests import fetched, videos
 from tests.curation.steps.test_stored_analysis import stored, told
 
@@ -174,3 +176,16 @@ def test_settings_that_cannot_give_embeddings_are_refused_before_the_run(tmp_pat
     monkeypatch.delenv("FACELOOM_MODELS", raising=False)
     with pytest.raises(UserError, match=r"people.model asks for files that you must supply"):
         _check_people(settings("people.model=sface"))
+
+
+def test_stills_read_all_the_tables_that_they_need(clip, tools, task_file, tmp_path):
+    now = settings("overlays.find=true")
+    tables = decide(clip, FaceTools.load(task_file, now), now).analysis()
+    write_analysis(tmp_path, 0, [tables], b"")
+    finder = FrameFinder(tmp_path, now, tools.canonical, {0: hashlib.sha256(b"").hexdigest()})
+    lanes = [lane | {"part": 0, "lane_id": at} for at, lane in enumerate(tables["embeddings"].to_pylist())]
+    read, whole = (
+        [(frame.time_s, frame.statistics, frame.content, list(frame.overlays)) for frame in frames]
+        for frames in (finder.find(lanes), finder._in_clip(clip.clip_id, tables, lanes))
+    )
+    assert read == whole != []
