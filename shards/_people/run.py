@@ -54,8 +54,8 @@ LIMITS = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 _FLAGS = (REVIEWED, SPLIT_OFF)
 _LEAST_KNOWN, _MOST_NEW = 20_000, 0.25
 """All lanes are sorted anew, unless so many have a person already, and the new ones are at most this share of these."""
-_BYTES_PER_SAMPLE = 1500
-"""What the sorting reserves."""
+_BYTES_PER_SAMPLE = 2000
+"""What the sorting reserves. See bench.scale, which has two lanes for three samples."""
 
 
 class _Update(NamedTuple):
