@@ -71,7 +71,7 @@ available_node_types:
       BlockDeviceMappings:
         - DeviceName: /dev/sda1
           Ebs: {VolumeSize: 200, VolumeType: gp3}
-      # Spot nodes cost a third of the price. If a node is taken away, the clips that it was processing are redone elsewhere.
+      # Spot nodes cost a third of the price. If a node is taken away, its open blocks are redone elsewhere.
       InstanceMarketOptions: {MarketType: spot}
       # For footage and output on S3, first create this profile as docs/guides/cluster.md shows.
       # IamInstanceProfile: {Name: faceloom-worker}

@@ -7,7 +7,7 @@ curate:
     device: cuda                 # the same for the face encoder, which shares the flow worker's part of a GPU
   run:
     block_clips: 256             # clips per shard. If the driver dies, the work on the open blocks is lost
-    held_mib: 65536              # default 4096; memory for 16 open blocks: 256 clips each, with up to 4 samples of 4 MiB
+    held_mib: 65536              # default 4096; for all nodes. It holds 16 blocks: 256 clips each, with up to 4 samples of 4 MiB
     wait_s: 3600                 # default 900; seconds that a pool waits for its first node before the run ends
     face:
       workers: 1024              # a fixed number makes Ray's autoscaler start nodes: 32 nodes with 32 CPUs

@@ -122,7 +122,7 @@ class RunConfig(Section):
     footage or, in a large dataset, after up to an hour."""
     held_mib: int = Field(4096, ge=1)
     """Memory, in MiB, for samples that are in progress or waiting to be written. When it is used up, no new block starts. One
-    block may always run, whatever it needs."""
+    block may always run, whatever it needs; on a cluster, two on each node."""
     wait_s: float = Field(900.0, gt=0)
     """The run ends if a pool has clips but no worker for this many seconds. This gives an autoscaler time to add nodes."""
     store_analysis: bool = False
