@@ -1,4 +1,4 @@
-"""Selects the windows of a dataset again: block by block, in parallel, and in a large one only in some blocks."""
+"""Selects the windows of a dataset again: block by block, in parallel, and in a large one only in some clips."""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation._reselect.block import COLUMNS, Block, Question, reselect
+from faceloom.curation._reselect.drawing import count_seconds, draw_clips
 from faceloom.curation._reselect.outlook import Foreseen, Outlook
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import committed, manifest_rows
@@ -36,11 +37,8 @@ class Reselected:
     outlooks: list[Outlook]
     blocks: int
     of_blocks: int
-
-    @property
-    def scale(self) -> float:
-        """What turns the figures into estimates for the whole dataset."""
-        return self.of_blocks / max(self.blocks, 1)
+    scale: float
+    """What turns the figures into estimates for the whole dataset; 1 if they are exact."""
 
 
 def can_reselect(dataset: Path, was: CurationConfig) -> bool:
@@ -54,12 +52,13 @@ def reselect_dataset(
     most_s: float = math.inf,
     name: Callable[[Sequence[Foreseen]], object] = lambda _: None,
 ) -> Reselected:
-    """Answer the ``questions`` from blocks with about ``most_s`` of footage, drawn at random if there is more.
+    """Answer the ``questions`` from about ``most_s`` of footage, drawn from all over the dataset if there is more.
 
     ``name`` gets the samples of each block under the first question. Raises :class:`UserError` if the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    drawn, seconds = _drawn(dataset, parts, most_s)
+    drawn, scale = draw_clips(dataset, parts, most_s)
+    seconds = sum(map(count_seconds, drawn.values()))
     outlooks = [Outlook() for _ in questions]
     analysed = set(analysed_parts(dataset))
     blocks = [Block(part, drawn[part], part in analysed) for part in sorted(drawn)]
@@ -68,11 +67,11 @@ def reselect_dataset(
         name(answers[0][1])
         for total, (outlook, _) in zip(outlooks, answers, strict=True):
             total.add(outlook)
-    return Reselected(outlooks, len(drawn), len(parts))
+    return Reselected(outlooks, len(drawn), len(parts), scale)
 
 
 def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
-    """The clips of some of ``parts``, the same every time, and their seconds of footage."""
+    """All clips of a few ``parts``, the same every time, and their seconds. A build's suggestions can afford no more."""
     drawn, seconds = {}, 0.0
     shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
     for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):

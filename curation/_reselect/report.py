@@ -30,19 +30,19 @@ class SelectionReport:
     first: list[Foreseen]
 
     def as_json(self) -> dict[str, Any]:
-        """The figures are those of the blocks that were selected again."""
+        """The figures are those of the clips that were selected again."""
         (outlook,) = self.found.outlooks
         figures = {
             name: round(value, 6) if isinstance(value, float) else value for name, value in vars(outlook).items()
         }
-        blocks = {"blocks": self.found.blocks, "of_blocks": self.found.of_blocks}
+        blocks = {"blocks": self.found.blocks, "of_blocks": self.found.of_blocks, "scale": self.found.scale}
         return {**figures, **blocks, "changed_samples": [*map(asdict, self.first)]}
 
     def time(self) -> dict[str, float]:
-        """What corrects the figures that the ledger alone gives; nothing, unless all blocks were selected again."""
+        """What corrects the figures that the ledger alone gives; nothing, unless all clips were selected again."""
         (outlook,) = self.found.outlooks
         after = {"samples_now": outlook.samples_after, "seconds_now": round(outlook.seconds_after, 6)}
-        return after if self.found.blocks == self.found.of_blocks else {}
+        return after if self.found.scale == 1 else {}
 
     def lines(self) -> Iterator[str]:
         """The same as text."""
@@ -53,7 +53,7 @@ class SelectionReport:
             f"samples: {outlook.samples_before} ({before}) before, {outlook.samples_after} ({after}) after: "
             f"{outlook.fates['new']} new, {outlook.fates['gone']} gone"
         )
-        if found.blocks < found.of_blocks:
+        if found.scale != 1:
             samples, seconds = round(outlook.samples_after * found.scale), outlook.seconds_after * found.scale
             yield (
                 f"this is from {amount(whole_s, whole_s)} of footage, in {found.blocks} of {found.of_blocks} blocks; "
