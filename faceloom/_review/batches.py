@@ -84,6 +84,8 @@ def _replace(state: State, batch: Batch, rows: list[int]) -> dict[int, tuple[str
     """The captions that change, before and after."""
     words = rf"(?<!\w){re.escape(batch.find)}(?!\w)" if batch.whole_words else re.escape(batch.find)
     pattern, changes = re.compile(words, re.NOFLAG if batch.match_case else re.IGNORECASE), dict[int, tuple[str, str]]()
+    if batch.find and batch.query.view == "clips":
+        state.clips.texts.fetch(rows)
     for row in rows if batch.find else ():
         before = (state.stills.kept[row]["caption"] or "") if batch.query.view == "stills" else state.caption(row)
         if (after := batch.text.join(pattern.split(before)).strip()) == before.strip():

@@ -60,9 +60,12 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
         return [_still(state, state.stills.row(row)) for row in rows.tolist()]
     if query.view == "rejected":
         return [_stretch(state, row) for row in rows.tolist()]
-    found = [
-        _clip(state, *each) for each in zip(rows.tolist(), state.clips.samples.take(rows).to_pylist(), strict=True)
-    ]
+    state.clips.texts.fetch(rows.tolist())
+    if state.exported:
+        state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
+    samples = state.clips.samples.take(rows)
+    lanes = state.people.find_lanes(samples["track"]).tolist()
+    found = [_clip(state, *each) for each in zip(rows.tolist(), samples.to_pylist(), lanes, strict=True)]
     asked = [query.column if query.value else "", query.sort]
     for name in dict.fromkeys(name for name in asked if name not in ("", "doubt", "time", "caption")):
         for card, value in zip(found, column_of(state, name).take(rows).to_pylist(), strict=True):
@@ -83,9 +86,9 @@ def faces(state: State, person_id: str, start: int) -> Card:
     }
 
 
-def _clip(state: State, row: int, sample: Mapping[str, Any]) -> Card:
+def _clip(state: State, row: int, sample: Mapping[str, Any], lane: int) -> Card:
     people, exported = state.people, state.exported
-    person, lane = int(people.of_clip[row]), int(people.lane_of_clip[row])
+    person = -1 if lane < 0 else int(people.of_lane[lane])
     caption, cut = state.caption(row), state.cuts.describe("clip", sample)
     return {
         "id": sample["clip_id"],
@@ -94,10 +97,10 @@ def _clip(state: State, row: int, sample: Mapping[str, Any]) -> Card:
         "withheld": tell_doubt(state.verdicts.drops.get(row, ())),
         "left_out": state.left_out[row].as_py() if state.status[row] == LEFT_OUT else None,
         "caption": caption,
-        "prompt": exported.prompts[row].as_py() if exported and exported.listed[row] else None,
+        "prompt": exported.rows[row].get("caption") if exported and exported.listed[row] else None,
         "behind": bool(state.behind()[row]),
         "cut": cut,
-        "words": state.clips.words[row].as_py(),
+        "words": state.clips.texts.read(row)[1],
         "person": None if person < 0 else _person(state, person) | {"lane": people.lanes["lane_id"][lane].as_py()},
         "doubt": None if cut else state.clips.doubts.words(row),  # no limit holds for a cut
         "values": [],

@@ -1,74 +1,38 @@
 """The kept samples of a dataset, with what the page shows of each. Row numbers are the same in all that is built on them."""
 
-from dataclasses import dataclass
-from pathlib import Path
-
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._review.doubt import Doubts, statistics_of
-from faceloom.curation._audio.said import TRANSCRIPT
-from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.exports._given_caption import choose_caption
+from faceloom._review.texts import Texts
+from faceloom.building._overview.doubt import Doubts
+from faceloom.building._overview.ranking import OF_DOUBTS
+from faceloom.building._overview.run import Overview
+from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.captions import COLUMNS
-from faceloom.shards._format.places import read_samples
-from faceloom.shards._format.replaced import Replaced
-from faceloom.shards.dataset import DatasetRecord
-
-MOST_SAMPLES = 2_000_000
-_WORDS = f"{TRANSCRIPT}_text"
 
 
-@dataclass(frozen=True)
 class Clips:
-    """``samples`` has the columns ``SAMPLES``. ``words`` is what is said, or null.
+    """``samples`` has the columns ``SAMPLES``, and ``order`` their rows by doubt. ``default`` is the export's caption.
 
-    ``captions`` are those that hold without a reviewer's, for an export whose caption is ``default``. They lack the
-    ``trigger``, so that it does not get into what reviewers write.
+    Raises :class:`UserError` if the dataset is damaged.
     """
 
-    config: CurationConfig
-    samples: pa.Table
-    default: str
-    trigger: str | None
-    captions: pa.Array
-    words: pa.Array
-    doubts: Doubts
-    replaced: Replaced
+    def __init__(self, overview: Overview, default: str) -> None:
+        self.overview, table = overview, overview.table
+        self.config, self.replaced = recorded_config(table.record.config), table.sources.replaced
+        stored = overview.read_samples().combine_chunks()
+        ranking = overview.read_ranking(lambda: stored)
+        self._rows, self.order = ranking["row"], np.asarray(ranking["order"], np.intp)
+        self.samples = self.select(stored)
+        self.doubts = Doubts(self.config, *(np.asarray(ranking[name]) for name in OF_DOUBTS))
+        self.texts = Texts(table, self.samples, default)
+        if not overview.is_large:
+            self.texts.read_all()
 
-    @classmethod
-    def of(cls, dataset: Path, default: str) -> "Clips":
-        """Read them. Raises :class:`UserError` if the dataset is unfinished, damaged or too large."""
-        record = DatasetRecord.load_complete(dataset)
-        if (count := sum(shard.samples for shard in record.shards if shard.layer == "base")) > MOST_SAMPLES:
-            raise UserError(
-                f"{dataset} has {count:,} samples, and review shows at most {MOST_SAMPLES:,}; "
-                "take a part of it with faceloom shards repack --where"
-            )
-        config = recorded_config(record.config)
-        table = SampleTable(dataset, record, reviewed=False)
-        names = sorted({*statistics_of(config), _WORDS}.intersection(table.schema.names))
-        rows = table.read(["clip_id", *COLUMNS, *names], "not_dropped")  # no drop counts here
-        samples = read_samples(dataset, table.sources.parts)
-        samples = samples.filter(pc.is_in(samples["clip_id"], rows["clip_id"])).combine_chunks()
-        said = zip(*(rows[name].to_pylist() for name in COLUMNS), strict=True)
-        captions = pa.array((choose_caption(text, by, default) if text else default for text, by in said), pa.string())
-        words = rows[_WORDS].combine_chunks() if _WORDS in names else pa.nulls(len(rows), pa.string())
-        known = {name: np.asarray(rows[name], np.float64) for name in names if name != _WORDS}
-        trigger = table.sources.captions.trigger
-        return cls(
-            config,
-            samples,
-            default,
-            trigger,
-            captions,
-            words,
-            Doubts.of(known, len(rows), config),
-            table.sources.replaced,
-        )
+    def select(self, stored: pa.Table) -> pa.Table:
+        """Of a table with a row for each stored sample, those of :attr:`samples`."""
+        return stored if len(stored) == len(self._rows) else stored.take(self._rows).combine_chunks()
 
     def row_of(self, clip_id: str) -> int:
         """Raises :class:`UserError` if there is no such sample."""
@@ -77,6 +41,7 @@ class Clips:
             raise UserError("this clip is no longer in the dataset; reload the page")
         return row
 
-    def aligned(self, ids: pa.ChunkedArray | pa.Array, values: pa.ChunkedArray | pa.Array) -> pa.Array:
-        """For each sample, its one of ``values``, which belong to the clips ``ids``; null if it has none."""
-        return pa.chunked_array(values.take(pc.index_in(self.samples["clip_id"], ids))).combine_chunks()
+    def aligned(self, rows: pa.Table) -> list[pa.Array]:
+        """For each column of ``rows`` after ``clip_id``, the value of each sample; null if it has none."""
+        at = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
+        return [column.combine_chunks().take(at) for column in rows.columns[1:]]

@@ -68,7 +68,7 @@ class Columns:
             values = null_where(pc.is_null(values, nan_is_null=True), values)
             if len(self._read) == _REMEMBERED:
                 del self._read[next(iter(self._read))]
-            self._read[name] = self._clips.aligned(rows["clip_id"], values)
+            (self._read[name],) = self._clips.aligned(pa.table({"clip_id": rows["clip_id"], "value": values}))
         return self._read[name]
 
     def of_clip(self, row: int) -> dict[str, Any]:

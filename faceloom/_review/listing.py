@@ -10,11 +10,11 @@ from pydantic import BaseModel, ConfigDict
 
 from faceloom._review.flags import Flags, flags
 from faceloom._review.state import DROPPED, LEFT_OUT, STATUSES, State
+from faceloom.building._overview.ranking import sort_rows
 from faceloom.errors import UserError
 from faceloom.shards._format.places import Rows
 
 _COMPARISONS = {">=": pc.greater_equal, "<=": pc.less_equal, "=": pc.equal, "!=": pc.not_equal}
-_BY_TIME = ("dataset", "source_key", "t0_s")
 
 
 class Query(BaseModel):
@@ -80,10 +80,12 @@ def _clips(state: State, query: Query) -> Rows:
     if query.source:
         shown &= _has(samples["source_key"], query.source)
     if query.text:
-        found = _has(state.captions(), query.text) | _has(state.clips.words, query.text)
+        found = _has(state.captions(), query.text) | _has(state.clips.texts.read_all()["words"], query.text)
         shown &= found | flags(pc.equal(samples["clip_id"], query.text.strip()))
     if query.column and query.value:
         shown &= _meets(column_of(state, query.column), query)
+    if query.sort == "doubt" and not query.reverse:
+        return state.clips.order.compress(shown[state.clips.order])
     if query.sort in ("doubt", "time"):
         return _ordered(samples, pa.array(-state.clips.doubts.share) if query.sort == "doubt" else None, shown, query)
     return _ordered(samples, column_of(state, query.sort), shown, query)
@@ -136,8 +138,8 @@ def _named(state: State, text: str) -> Flags:
 
 def _meets(values: pa.Array, query: Query) -> Flags:
     if query.comparison == "has":
-        return _has(values.cast(pa.string()), query.value)
-    if pa.types.is_string(values.type):
+        return _has(values.cast(pa.large_string()), query.value)
+    if not pa.types.is_floating(values.type):
         return flags(_COMPARISONS[query.comparison](values, query.value))
     try:
         return flags(_COMPARISONS[query.comparison](values, float(query.value)))
@@ -146,10 +148,7 @@ def _meets(values: pa.Array, query: Query) -> Flags:
 
 
 def _ordered(rows: pa.Table, key: pa.Array | None, shown: Flags, query: Query) -> Rows:
-    """The rows that are ``shown``, by ``key`` and then by their place in the footage. Those without a value come last."""
-    keys = rows.select(_BY_TIME) if key is None else rows.select(_BY_TIME).add_column(0, "key", key)
-    direction = "descending" if query.reverse else "ascending"
-    order = np.asarray(pc.sort_indices(keys, [(name, direction) for name in keys.column_names]), np.intp)
+    order = sort_rows(rows, key, reverse=query.reverse)
     return order[shown[order]]
 
 

@@ -3,13 +3,18 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
+
+from faceloom._review.stamps import version_in
+from faceloom.shards._format.remote_files import list_entries
+from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import current
 
 LONGEST_S = 20.0
 """Of the video of a stretch."""
 
 Kind = Literal["video", "still", "portrait", "small", "large", "footage", "scene"]
-Version = tuple[int, int, int, int] | None
+Version = tuple[object, ...] | None
 
 
 @dataclass(frozen=True)
@@ -53,8 +58,20 @@ class Made:
 
 def version_of(path: Path) -> Version:
     """What changes with a file, or with the names in a folder; None if there is none."""
+    if is_remote(path):
+        return _ask_version(path)
     try:
         status = path.stat()
     except (OSError, ValueError):
         return None
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def _ask_version(path: Any) -> Version:
+    """Raises ``OSError`` if the storage fails, since a takedown must not go unnoticed. Only files have a suffix here."""
+    if not path.suffix:
+        return tuple(sorted(list_entries(path))) or None
+    try:
+        return version_in(current().run(f"reading {path}", lambda: path.fs.info(path.path)))
+    except FileNotFoundError:
+        return None

@@ -20,7 +20,8 @@ from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unread
 from faceloom.curation.audit.page._timelines import lost_samples
 from faceloom.curation.exports._files import audio_of, video_of
 from faceloom.curation.exports._recut import find_exported_twins
-from faceloom.curation.exports.plan import RECORD
+from faceloom.curation.exports.plan import RECORD, read_record
+from faceloom.curation.exports.targets import ASIDE, Part, Target
 from faceloom.curation.footage._audio_file import UnpairedError
 from faceloom.curation.footage.video import Probe
 from faceloom.curation.manifest.clips import Clip
@@ -30,11 +31,12 @@ from faceloom.shards._format.decisions import Place
 from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import OF_LEDGER, Places, fragments, samples_in
 from faceloom.shards._format.sources import SOURCES_NAME
-from faceloom.shards._format.stills import STILLS_FOLDER
+from faceloom.shards._format.stills import STILL_FILE, STILLS_FOLDER
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.index import LayerIndex, read_field, read_index
 from faceloom.shards.schema import FRAMES
-from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.location import is_remote
+from faceloom.storage.transfers import StorageConfig, download
 
 _COLUMNS = [*dict.fromkeys([*receipts.COLUMNS, *time_table.COLUMNS, *OF_LEDGER, *judged.COLUMNS, "combed_share"])]
 _COPIES = 2
@@ -94,7 +96,12 @@ class Lookup:
 
     def still_file(self, name: str) -> Path:
         """The picture of a still. Raises :class:`UserError` for a name or a link that leads out of the dataset."""
-        self._note(file := self.job.dataset / STILLS_FOLDER / name)
+        file = self.job.dataset / STILLS_FOLDER / name
+        if is_remote(file):
+            if not STILL_FILE.fullmatch(name) or (copy := self._download(file)) is None:
+                raise UserError(f"the dataset has no still {name}; run `build` again, which cuts it anew")
+            return copy
+        self._note(file)
         if not file.resolve().is_relative_to(self.job.dataset.resolve()):
             raise UserError(f"{file} leads out of the dataset, so it is not shown")
         return file
@@ -118,17 +125,11 @@ class Lookup:
 
     def exported_video(self) -> Path | None:
         """The sample's video in the export. Raises :class:`UserError` for a link that leads out of it."""
-        if (export := self.job.export) is None:
-            return None
-        if (video := video_of(export, self._find_exported_id(export))) is None:
-            self._note(export / RECORD)  # written again when clips have been added
-        return video and self._inside(export, video)
+        return self._find_exported("video")
 
     def exported_audio(self) -> Path | None:
         """The same for its WAV file."""
-        export = self.job.export
-        audio = export and audio_of(export, self._find_exported_id(export))
-        return export and audio and self._inside(export, audio)
+        return self._find_exported("sound")
 
     def source_to_show(self) -> Probe:
         """As :meth:`source`, unless its frames may show somebody who was taken down."""
@@ -139,14 +140,16 @@ class Lookup:
             or name in _with_unnamed_losses(root, self._takedowns)
         ):
             raise UserError(WITHHELD)
-        return self.source()
+        return self.source(fetch=True)
 
-    def source(self) -> Probe:
-        """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged."""
+    def source(self, *, fetch: bool = False) -> Probe:
+        """The item's source. Raises :class:`UserError` if it is gone or remote, :class:`VideoError` if changed or damaged.
+
+        A remote dataset can ``fetch`` one from its own kind of storage.
+        """
         root, opener = self.job.dataset, _opener(self.job.folder.parent)
         (source,) = _finder(root, version_of(root / SOURCES_NAME)).find([self.row], [self.job.item.part])
-        self._note(Path(find_on_disk(source.clip.path)))
-        if why := unreadable(source.clip.path, f"its source {source.clip.path}"):
+        if why := self._check_source(source.clip.path, fetch):
             raise UserError(why)
         try:
             probed, sources = self._reading.enter_context(opener.open(source))
@@ -163,9 +166,12 @@ class Lookup:
         assert self._opened is not None
         clip, sources = self._opened
         if clip.audio_path:
-            self._note(Path(find_on_disk(clip.audio_path)))
             with suppress(UnpairedError, SourceChangedError, FetchError):
-                return probed if unreadable(clip.audio_path) else sources.with_audio(clip, probed, StepClock())
+                return (
+                    probed
+                    if self._check_source(clip.audio_path, fetch=True)
+                    else sources.with_audio(clip, probed, StepClock())
+                )
         return probed
 
     def decomb(self, probed: Probe, frames: np.ndarray) -> Probe:
@@ -176,11 +182,42 @@ class Lookup:
         """Raise :class:`SourceChangedError` if the source has changed while it was read."""
         self._reading.close()
 
-    def _find_exported_id(self, export: Path) -> str:
+    def _check_source(self, path: str, fetch: bool) -> str:
+        """Why it cannot be read; empty if that is worth a try."""
+        holder, root = find_on_disk(path), self.job.dataset
+        if fetch and is_remote(root) and holder.startswith("".join(str(root).partition("://")[:2])):
+            return ""
+        self._note(Path(holder))
+        return unreadable(path, f"its source {path}")
+
+    def _find_exported(self, part: Part) -> Path | None:
+        if (export := self.job.export) is None:
+            return None
         clip: str = self.row["clip_id"]
-        if video_of(export, clip) is None:
-            return str(_twins(self.job.dataset, export, self._note(export / RECORD)).get(clip, self.row)["clip_id"])
-        return clip
+        target = _target(export, version_of(export / RECORD))
+        if target is not None and part not in target.parts:
+            return None
+        if (file := self._open_exported(export, target, part, clip)) is None:
+            # The record is written again when clips have been added.
+            twin = _twins(self.job.dataset, export, self._note(export / RECORD)).get(clip)
+            return self._open_exported(export, target, part, twin["clip_id"]) if twin else None
+        return file
+
+    def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str) -> Path | None:
+        if not is_remote(export):
+            file = (video_of if part == "video" else audio_of)(export, clip)
+            return file and self._inside(export, file)
+        if target is None or Path(clip).name != clip:
+            return None
+        name = target.file(part, clip)
+        return self._download(export / name) or self._download(export / ASIDE / name)
+
+    def _download(self, file: Path) -> Path | None:
+        """A copy in the job's folder, which the server's cache limits; None if there is no such file."""
+        if self._note(file) is None:
+            return None
+        download(file, copy := self.job.folder / f"fetched{file.suffix}")
+        return copy
 
     def _inside(self, export: Path, file: Path) -> Path:
         self._note(file)
@@ -189,7 +226,9 @@ class Lookup:
         return real
 
     def _note(self, path: Path) -> Version:
-        return self.versions.setdefault(path, version_of(path))
+        if path not in self.versions:
+            self.versions[path] = version_of(path)
+        return self.versions[path]
 
 
 # A version is an argument only so that a changed file is read again.
@@ -198,6 +237,11 @@ class Lookup:
 @lru_cache(maxsize=64)
 def _fragment(root: Path, part: int, _: Version) -> pa.Table:
     return next(fragments(root, _COLUMNS, [part]))[1]
+
+
+@lru_cache(maxsize=1)
+def _target(export: Path, version: Version) -> Target | None:
+    return None if version is None else read_record(export).target
 
 
 @lru_cache(maxsize=1)

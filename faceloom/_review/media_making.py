@@ -146,6 +146,8 @@ def _picture(lookup: Lookup) -> bytes:
 def _portrait(lookup: Lookup) -> bytes:
     if lookup.is_sample:
         return _aligned_face(lookup, lookup.row["clip_id"])
+    if "://" in lookup.row["path"] and (sample := lookup.sample_there()) is not None:  # spares fetching a whole video
+        return _aligned_face(lookup, sample)
     # A lane has one box for all its time, and whoever moves is not in it.
     best = lookup.best_look()
     span, face = ((best[0], best[0]), best[1]) if best else (lookup.span, [*(lookup.job.item.face or (0, 0, 1, 1))])

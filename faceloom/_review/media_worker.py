@@ -50,8 +50,8 @@ class Worker:
 def _prepare() -> None:
     # FFmpeg writes to stderr directly.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
-    importlib.import_module("faceloom._review.media_making")
     os.nice(_NICENESS)
+    importlib.import_module("faceloom._review.media_making")
 
 
 def _make(job: Job) -> Made | str:

@@ -3,7 +3,6 @@
 import secrets
 from collections import Counter
 from functools import cached_property
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -14,7 +13,6 @@ from numpy.typing import NDArray
 from faceloom._review.clips import Clips
 from faceloom.errors import UserError
 from faceloom.shards._format.decisions import Place
-from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import Places, Rows, place_of
 
 _BORDER_S = 0.25
@@ -24,23 +22,36 @@ _BORDER_S = 0.25
 class People:
     """``lanes`` is ``people.parquet``. ``ids`` and ``names`` have a row for each person.
 
-    ``of_lane`` and ``of_clip`` are rows of those, and ``lane_of_clip`` of the lanes; -1 where it is not known. Row numbers
+    ``of_lane`` and ``of_clip`` are rows of those; -1 where it is not known. Row numbers
     hold within one ``edition``.
     """
 
-    def __init__(self, dataset: Path, clips: Clips) -> None:
-        self.stored = read_people(dataset).combine_chunks()
+    def __init__(self, stored: pa.Table, clips: Clips) -> None:
+        self.stored = stored
         """With the replaced lanes, by which a decision may give a person."""
         self.lanes, self._clips = clips.replaced.without(self.stored), clips
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
         self.ids, self.of_lane = coded.dictionary, np.asarray(coded.indices, np.intp)
-        self.names = self.lanes["person_name"].combine_chunks().take(np.unique(self.of_lane, return_index=True)[1])
-        lanes = pc.index_in(clips.samples["track"], self.lanes["track"].combine_chunks(), skip_nulls=True)
-        self.lane_of_clip = np.asarray(lanes.fill_null(-1), np.intp)
-        self.of_clip = np.append(self.of_lane, [-1])[self.lane_of_clip]
+        firsts = np.maximum.accumulate(self.of_lane).searchsorted(
+            np.arange(len(self.ids))
+        )  # codes go by first appearance
+        self.names = self.lanes["person_name"].take(firsts).combine_chunks()
         self._lane_s = np.asarray(pc.subtract(self.lanes["t1_s"], self.lanes["t0_s"]))
         self.seen_s = np.bincount(self.of_lane, self._lane_s, len(self.ids))
+
+    @cached_property
+    def of_clip(self) -> Rows:
+        """``[N]``."""
+        return np.append(self.of_lane, [-1])[self.find_lanes(self._clips.samples["track"])]
+
+    def find_lanes(self, tracks: pa.ChunkedArray) -> Rows:
+        """The row of the lane of each of ``tracks``, or -1."""
+        known, rows = self.lanes["track"], np.arange(len(self.lanes))
+        if len(tracks) < len(known):  # hashing all lanes would take much longer
+            rows = np.flatnonzero(pc.is_in(known, tracks))
+            known = known.take(rows)
+        return np.append(rows, [-1])[np.asarray(pc.index_in(tracks, known).fill_null(-1), np.intp)]
 
     @cached_property
     def places(self) -> Places:
@@ -99,7 +110,7 @@ class People:
     def shot_of(self, row: int) -> list[Place]:
         """Where the shot of the sample ``row`` lies, with everybody in it."""
         samples = self._clips.samples
-        if (lane := int(self.lane_of_clip[row])) >= 0 and samples["t0_s"][row].is_valid:
+        if (lane := int(self.find_lanes(samples["track"][row : row + 1])[0])) >= 0 and samples["t0_s"][row].is_valid:
             own = self.lane(lane)
             span = {"t0_s": self._last(lane, "t0_s")["t0_s"], "t1_s": self._last(lane, "t1_s")["t1_s"]}
             return [place_of(own | span | {"face": None})]

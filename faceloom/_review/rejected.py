@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom._review.doubt import narrowness
+from faceloom.building._overview.doubt import narrowness
 from faceloom.curation._time.reading import stretch_batches
 from faceloom.curation._time.table import SCHEMA
 from faceloom.curation._time.words import label

@@ -115,16 +115,14 @@ class Routes:
 
     def _refreshed(self, state: State) -> dict[str, Any]:
         notice = self._read_only
-        # Between the steps of an update, nobody holds a lease, but new clips are not exported yet.
-        if (writer := state.writer()) is None and not self._updating.locked():
-            try:
+        try:
+            # Between the steps of an update, nobody holds a lease, but new clips are not exported yet.
+            if (writer := state.writer()) is None and not self._updating.locked():
                 state.refresh()
-            except UserError as error:
-                notice = f"your decisions are saved, but the page shows the dataset as it was: {error}"
-        elif not self._updating.locked():
-            notice = (
-                f"{writer} is changing the dataset; your decisions are saved, and the page follows when it has ended"
-            )
+            elif not self._updating.locked():
+                notice = f"{writer} is changing the dataset; your decisions are saved, and the page follows when it has ended"
+        except (UserError, OSError) as error:
+            notice = f"your decisions are saved, but the page shows the dataset as it was: {error}"
         return cards.summary(state) | {"notice": notice, "updating": self._updating.locked()}
 
     async def _choices(self, _: web.Request) -> web.Response:
@@ -225,6 +223,7 @@ class Routes:
                 sys.executable, *command, stdin=nothing, stdout=pipe, stderr=pipe
             )
             said, errors = (text.decode(errors="replace").strip() for text in await self._update.communicate())
+            await self._with_state(lambda state: state.stamps.forget())
             if self._update.returncode:
                 raise UserError(errors.rpartition("error: ")[2][-2000:] or "the update was stopped; try it again")
             return said
@@ -237,7 +236,7 @@ async def as_messages(request: web.Request, handler: Handler) -> web.StreamRespo
         return await handler(request)
     except Conflict as error:
         return web.json_response({"message": str(error), "now": error.now}, status=409)
-    except UserError as error:
+    except (UserError, OSError) as error:
         return web.json_response({"message": str(error)}, status=422)
     except ValidationError as error:
         return web.json_response({"message": error.errors()[0]["msg"]}, status=400)

@@ -20,11 +20,13 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.audit._marks import take_marks
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.runtime.lease_file import read_holder
+from faceloom.runtime.lease_file import lease_path, read_holder
 from faceloom.shards._format.card import update_card
 from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import writing
-from faceloom.shards._people.run import find_people
+from faceloom.shards._format.storage import remove_files, write_atomic
+from faceloom.shards._people.reviewing import shows
+from faceloom.shards._people.run import _is_outdated, find_people
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.location import is_remote
 
@@ -34,8 +36,8 @@ _LAST_REQUESTS_S = 2.0
 
 def open_folder(folder: Path) -> tuple[Path, Path | None]:
     """The dataset of ``folder``, a build or a dataset, and its export. Raises :class:`UserError` if it is being written."""
-    if is_remote(folder):
-        raise UserError(f"{folder} is not on this machine; review needs a local folder, or one that is mounted")
+    if str(folder).startswith(("http://", "https://")):
+        raise UserError(f"{folder} is on a web server; review needs a folder, or a storage such as s3://")
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
     writer = writer_of(dataset, None)
@@ -65,7 +67,7 @@ def review(
         raise UserError("--host is for a proxy on another machine; name its address with --origin")
     dataset, export = open_folder(folder)
     read_only = None
-    if not os.access(dataset, os.W_OK):
+    if not _is_writable(dataset):
         read_only = f"{dataset} is read-only, so you can look, but not decide; make it writable, or review a copy"
     with ExitStack() as held:
         if read_only is None:
@@ -79,18 +81,36 @@ def review(
         if read_only is None:
             if marks:
                 say(f"{counted(take_marks(dataset, marks, say), 'mark')} became decisions")
-            find_people(dataset, "review")
         elif marks:
             raise UserError(read_only)
         else:
             say(f"note: {read_only}")
-        state = State(dataset, export)
+        state = State(dataset, export, stores=read_only is None)
+        people = state.people.stored
+        if read_only is None and (
+            _is_outdated(people, state.clips.overview.table.record) or not shows(people, state.decisions)
+        ):
+            find_people(dataset, "review")
+            state.refresh()
+        del people
         decided = len(state.decisions)
         asyncio.run(_serve(state, folder.absolute().name, read_only, listener, proxy, say))
         if note := note_on(state):
             say(note)
         if marks or len(state.decisions) != decided:
             _update_card(dataset, say)
+
+
+def _is_writable(dataset: Path) -> bool:
+    if not is_remote(dataset):
+        return os.access(dataset, os.W_OK)
+    trial = lease_path(dataset, f"trial-{secrets.token_hex(4)}")  # only writing tells
+    try:
+        write_atomic(trial, b"")
+        remove_files([trial])
+    except PermissionError:
+        return False
+    return True
 
 
 def _update_card(dataset: Path, say: Callable[[str], None]) -> None:

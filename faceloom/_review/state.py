@@ -2,7 +2,8 @@
 
 import secrets
 import time
-from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from functools import cache
 from pathlib import Path
 
@@ -18,7 +19,9 @@ from faceloom._review.flags import Flags
 from faceloom._review.own_cuts import OwnCuts
 from faceloom._review.people import People
 from faceloom._review.rejected import Rejected
+from faceloom._review.stamps import Stamps
 from faceloom._review.stills import Stills
+from faceloom.building._overview.run import Overview
 from faceloom.building._takedown import Beside
 from faceloom.curation.exports._stills import STILLS_LIST
 from faceloom.curation.exports.plan import RECORD, read_record
@@ -37,6 +40,8 @@ from faceloom.shards._format.decisions import (
     write_decisions,
 )
 from faceloom.shards._format.nulls import null_where
+from faceloom.shards._format.people import read_people
+from faceloom.shards._format.reading_once import reading_once
 from faceloom.shards._format.stills import STILLS_NAME
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.verdicts import Judge
@@ -45,8 +50,6 @@ from faceloom.shards._people.run import find_people
 STATUSES = ("new", "kept", "dropped", "left out")
 NEW, KEPT, DROPPED, LEFT_OUT = range(len(STATUSES))
 _ABOUT_PEOPLE = ("name", "merge", "split", "undo")
-
-_Stamp = tuple[tuple[int, int] | None, ...]
 
 
 def writer_of(dataset: Path, export: Path | None) -> Holder | None:
@@ -63,13 +66,14 @@ class State:
     """Not for several threads at once. Making and refreshing one raise :class:`UserError` if a file cannot be read.
 
     ``status[N]`` is one of :data:`STATUSES` for each sample. ``edition`` changes when rows get other numbers, and
-    ``revision`` with anything that the page shows.
+    ``revision`` with anything that the page shows. It ``stores`` the overview if the caller holds a lease.
     """
 
-    def __init__(self, dataset: Path, export: Path | None) -> None:
-        self.dataset, self.export = dataset, export
+    def __init__(self, dataset: Path, export: Path | None, *, stores: bool = False) -> None:
+        self.dataset, self.export, self._stores = dataset, export, stores
+        self.stamps = Stamps()
         self.revision = 0
-        self._stamps: dict[str, _Stamp] = {}
+        self._stamps: dict[str, list[object]] = {}
         self._rejected: Rejected | None = None
         self._cuts: OwnCuts | None = None
         self._behind: Flags | None = None
@@ -85,6 +89,7 @@ class State:
             self.export = Beside.of(self.dataset).export
         self._read()
 
+    @reading_once()
     def _read(self) -> None:
         files = {
             "clips": [self.dataset / kind.name for kind in KINDS if kind.affects == "samples"],
@@ -97,30 +102,31 @@ class State:
             "stills": [self.dataset / STILLS_NAME],
             "decisions": [self.dataset / DECISIONS_NAME],
         }
-        stamps = {name: _stamp(paths) for name, paths in files.items()}
+        found = self.stamps.read([path for paths in files.values() for path in paths])
+        stamps = {name: [found[path] for path in paths] for name, paths in files.items()}
         changed = {name for name in stamps if stamps[name] != self._stamps.get(name)}
         if not changed:
             return
         # All is read before anything is replaced, so that an error leaves a state whose parts fit together.
         record = read_record(self.export) if self.export and stamps["export"][0] else None
         default = CAPTION if record is None else record.caption
-        anew = "clips" in changed or default != self.clips.default
-        clips = Clips.of(self.dataset, default) if anew else self.clips
+        anew = "clips" in changed or default != self.clips.texts.default
+        overview = Overview(self.dataset, stores=self._stores) if anew else self.clips.overview
+        with ThreadPoolExecutor(1) as beside:
+            scope = (
+                beside.submit(copy_context().run, _read_scope, self.dataset) if anew or "people" in changed else None
+            )
+            clips = Clips(overview, default) if anew else self.clips
         decisions = read_decisions(self.dataset) if "decisions" in changed else self.decisions
         exported = None
         if self.export is not None and record is not None:
-            exported = (
-                Exported.of(self.dataset, self.export, record, clips) if anew or "export" in changed else self.exported
-            )
-        people = People(self.dataset, clips) if anew or "people" in changed else self.people
+            exported = Exported(self.export, record, clips) if anew or "export" in changed else self.exported
+        people = People(scope.result()[0], clips) if scope else self.people
         stills = Stills(self.dataset, self.export if record else None, clips, people)
         stills.apply(in_force(decisions))
-        if anew or "people" in changed:
-            others = SampleTable(self.dataset, reviewed=False).left_out()  # decisions are applied key by key
-            self._others, self._instead = (
-                clips.aligned(others["clip_id"], others[name]) for name in ("reason", "instead")
-            )
+        if scope:
             cuts = read_cut_samples(self.dataset, clips.replaced)
+            self._others, self._instead = clips.aligned(scope.result()[1].select(["clip_id", "reason", "instead"]))
             self._judge = Judge(
                 clips.samples, people.stored, clips.replaced.read_samples(), cuts, clips.replaced.restored
             )
@@ -144,20 +150,22 @@ class State:
     def add(self, *decisions: Decision) -> None:
         """Save all ``decisions`` or none, and apply them; people follow with :meth:`refresh`. Raises ``OSError``."""
         path = self.dataset / DECISIONS_NAME
-        known = _stamp([path]) == self._stamps["decisions"]
+        known = [self.stamps.read([path])[path]] == self._stamps["decisions"]
         if len(decisions) == 1:
             append_decisions(self.dataset, decisions)
         else:
             write_decisions(self.dataset, [*(self.decisions if known else read_decisions(self.dataset)), *decisions])
         self.decisions.extend(decisions)
         if known:
-            self._stamps["decisions"] = _stamp([path])
+            self._stamps["decisions"] = [self.stamps.read([path])[path]]
         self._apply()
         self._unsorted |= any(each.action in _ABOUT_PEOPLE for each in decisions)
 
     def writer(self) -> Holder | None:
         """See :func:`writer_of`."""
-        return writer_of(self.dataset, self.export)
+        if writer := writer_of(self.dataset, self.export):
+            self.stamps.forget()
+        return writer
 
     @property
     def rejected(self) -> Rejected:
@@ -175,14 +183,15 @@ class State:
 
     def caption(self, row: int) -> str:
         """What the sample ``row`` has now."""
-        return self.verdicts.captions.get(row) or str(self.clips.captions[row].as_py())
+        return self.verdicts.captions.get(row) or self.clips.texts.read(row)[0]
 
     def captions(self) -> pa.Array:
         """:meth:`caption` of all samples."""
         rows = sorted(self.verdicts.captions)
         edited, own = np.zeros(len(self.status), bool), [self.verdicts.captions[row] for row in rows]
         edited[rows] = True
-        return pc.replace_with_mask(self.clips.captions, pa.array(edited), pa.array(own, pa.string()))
+        stored = self.clips.texts.read_all()["caption"].combine_chunks()
+        return pc.replace_with_mask(stored, pa.array(edited), pa.array(own, stored.type))
 
     def unexported(self) -> int:
         """The number of clips that must leave the export, enter it, get another prompt, or be cut anew."""
@@ -197,11 +206,13 @@ class State:
         return self._behind
 
     def _compare(self, exported: Exported) -> Flags:
-        behind: Flags = exported.listed != np.isin(self.status, (NEW, KEPT))
+        behind: Flags = exported.listed != (self.status <= KEPT)
         ever = [each for each in self.decisions if each.action == "caption" and each.text]
-        for row in self._judge.verdicts(ever).captions:
-            caption = with_trigger(self.caption(row), self.clips.trigger)
-            behind[row] |= exported.listed[row] and not exported.has_caption(row, caption)
+        rows = [row for row in self._judge.verdicts(ever).captions if exported.listed[row]]
+        exported.rows.fetch(rows)
+        self.clips.texts.fetch([row for row in rows if row not in self.verdicts.captions])
+        for row in rows:
+            behind[row] |= not exported.has_caption(row, with_trigger(self.caption(row), self.clips.texts.trigger))
         return behind
 
     def _apply(self) -> None:
@@ -227,7 +238,6 @@ class State:
         self.revision += 1
 
 
-def _stamp(paths: Sequence[Path]) -> _Stamp:
-    """Files appear in their folders by renaming, which changes the folder's time."""
-    found = (path.stat() if path.exists() else None for path in paths)
-    return tuple(each and (each.st_mtime_ns, each.st_size) for each in found)
+def _read_scope(dataset: Path) -> tuple[pa.Table, pa.Table]:
+    """The people, and the samples that are left out without any decision. Decisions are applied key by key."""
+    return read_people(dataset).combine_chunks(), SampleTable(dataset, reviewed=False).left_out()

@@ -130,7 +130,9 @@ def _read_neighbours(dataset: Path, config: CurationConfig, setup: Setup | None)
 def _auditing_afterwards(setup: Setup, steps: StepDisplay) -> Iterator[None]:
     """Write the audit page after the block. After a refusal it is written unannounced, so as not to seem the cause."""
     from faceloom.building._audit_page import page_afterwards
+    from faceloom.building._overview.run import update_overview
 
     with page_afterwards(setup.request, setup.console):
         yield
         steps.announce(Step.AUDIT)
+    update_overview(setup.request.dataset)

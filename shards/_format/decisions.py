@@ -24,6 +24,7 @@ from faceloom.runtime.lease import Lease
 from faceloom.shards._format.inventory import LostFile, expect_files, find_bytes, read_inventory
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage.location import is_remote
 
 DECISIONS_NAME = "decisions.jsonl"
 MOST_CHARACTERS = 10_000
@@ -238,9 +239,9 @@ def in_force(decisions: Sequence[Decision]) -> list[Decision]:
 
 
 def append_decisions(root: Path, decisions: Iterable[Decision]) -> None:
-    """Add ``decisions`` to the file of the local dataset ``root``. They are on disk when this returns. Raises ``OSError``."""
+    """Add ``decisions`` to the file of the dataset ``root``. They are stored when this returns. Raises ``OSError``."""
     path = root / DECISIONS_NAME
-    if not _ends_with_a_line(path):
+    if is_remote(root) or not _ends_with_a_line(path):
         write_decisions(root, [*read_decisions(root), *decisions])
         return
     with path.open("ab") as file:

@@ -99,22 +99,29 @@ class Places:
 
     def __init__(self, rows: pa.Table) -> None:
         self.t0_s, self.t1_s = (np.asarray(rows[name].cast(pa.float64()), np.float64) for name in ("t0_s", "t1_s"))
-        faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
-        self._faces = np.full((len(rows), 2, 2), np.nan, np.float32)
-        self._faces[np.asarray(faces.is_valid())] = np.asarray(faces.flatten()).reshape(-1, 2, 2)
-        self._ids = rows["clip_id"].combine_chunks() if "clip_id" in rows.column_names else None
-        named = rows.select(["dataset", "source_key"]).append_column("row", pa.array(np.arange(len(rows))))
-        grouped = named.group_by(["dataset", "source_key"], use_threads=False).aggregate([("row", "list")])
-        self._lists = grouped["row_list"].combine_chunks()
-        keys = zip(grouped["dataset"].to_pylist(), grouped["source_key"].to_pylist(), strict=True)
-        self._numbers = {key: number for number, key in enumerate(keys)}
+        faces = _as_array(rows["face"].cast(pa.list_(pa.float32())))
+        self._faces = known = np.asarray(faces.flatten()).reshape(-1, 2, 2)
+        if faces.null_count:
+            self._faces = np.full((len(rows), 2, 2), np.nan, np.float32)
+            self._faces[np.asarray(faces.is_valid())] = known
+        self._ids = _as_array(rows["clip_id"]) if "clip_id" in rows.column_names else None
+        self._keys, self._lists = rows.select(["dataset", "source_key"]), pa.array([], pa.list_(pa.int64()))
+        self._numbers: dict[tuple[str, str], int] = {}
+        self._indexed: set[str] | None = set()
+        """The keys of the sources that are indexed so far; None if all are."""
         self._timed: dict[int, _Source] = {}
         self._named: dict[int, dict[str, list[int]]] = {}
+
+    def expect(self, places: Iterable[Place]) -> None:
+        """Index only the sources of ``places``. The first question about any other place indexes all, which takes longer."""
+        if self._indexed is not None and (new := {place.source for place in places} - self._indexed):
+            self._index(np.flatnonzero(pc.is_in(self._keys["source_key"], pa.array(new))))
+            self._indexed |= new
 
     def at(self, place: Place, least_share: float = 0.0) -> Rows:
         """The rows that show the face of ``place`` during its time, for more than ``least_share`` of their own. Ascending."""
         found = np.zeros(0, np.intp)
-        if (number := self._numbers.get((place.dataset, place.source))) is None:
+        if (number := self._find(place)) is None:
             return found
         if place.t0_s is None or place.t1_s is None or place.file:
             return self._of_sample(number, place.sample)
@@ -143,8 +150,21 @@ class Places:
 
     def of_source(self, place: Place) -> Rows:
         """All rows of the source of ``place``."""
-        number = self._numbers.get((place.dataset, place.source))
+        number = self._find(place)
         return np.asarray(() if number is None else self._lists[number].values, np.intp)
+
+    def _find(self, place: Place) -> int | None:
+        if self._indexed is not None and place.source not in self._indexed:
+            self._index(np.arange(len(self._keys)))
+            self._indexed = None
+        return self._numbers.get((place.dataset, place.source))
+
+    def _index(self, rows: Rows) -> None:
+        named = self._keys.take(rows).append_column("row", pa.array(rows, pa.int64()))
+        grouped = named.group_by(["dataset", "source_key"], use_threads=False).aggregate([("row", "list")])
+        keys = zip(grouped["dataset"].to_pylist(), grouped["source_key"].to_pylist(), strict=True)
+        self._numbers |= {key: number for number, key in enumerate(keys, len(self._lists))}
+        self._lists = pa.concat_arrays([self._lists, *grouped["row_list"].chunks])
 
     def _source(self, number: int) -> _Source:
         if number not in self._timed:
@@ -163,6 +183,11 @@ class Places:
                 named.setdefault(name, []).append(row)
             self._named[number] = named
         return np.array(self._named[number].get(sample, ()), np.intp)
+
+
+def _as_array(column: pa.ChunkedArray) -> pa.Array:
+    """``combine_chunks`` would copy even a single chunk."""
+    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
 
 
 def is_same_face(face: Sequence[float] | None, other: Sequence[float] | None) -> bool:

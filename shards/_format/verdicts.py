@@ -161,6 +161,7 @@ class Judge:
         self._changed = set(zip(old["dataset"].to_pylist(), old["source_key"].to_pylist(), strict=True))
         self._samples, self._people, self._places = samples, people, Places(samples)
         self._found: dict[str, dict[int, _Spans]] = {}
+        self._of_people: dict[str, list[int]] = {}
 
     def verdicts(self, decisions: Sequence[Decision]) -> Verdicts:
         """The outcome of ``decisions`` that are in force, oldest first.
@@ -169,6 +170,7 @@ class Judge:
         It holds until all of that overlap is kept again. A caption goes to the samples that lie mostly within its clip.
         A reviewer's cut frees its own sample of earlier drops. A cut that waits, or was refused, frees nothing.
         """
+        self._expect([each for each in decisions if each.id not in self._found and _is_about_samples(each)])
         verdicts = Verdicts(self._samples)
         standing: dict[int, list[tuple[Decision, _Spans]]] = {}
         unseen: dict[int, _Spans] = {}
@@ -246,16 +248,22 @@ class Judge:
         assert self._people is not None
         return Places(self._people)
 
-    @cached_property
-    def _of_people(self) -> dict[str, list[int]]:
-        """The samples of each person."""
-        assert self._people is not None
-        persons = dict(zip(self._people["track"].to_pylist(), self._people["person"].to_pylist(), strict=True))
-        found: dict[str, list[int]] = {}
-        for row, track in enumerate(self._samples["track"].to_pylist()):
-            if track in persons:
-                found.setdefault(persons[track], []).append(row)
-        return found
+    def _expect(self, decisions: Sequence[Decision]) -> None:
+        """Find the samples of the sources and people that ``decisions`` name, in one pass over all."""
+        self._places.expect(place for each in decisions for place in each.places)
+        people, of_people = self._people, [each for each in decisions if each.of == "person"]
+        if people is None or not len(people) or not of_people:
+            return
+        self._lanes.expect(place for each in of_people for place in each.places)
+        found: dict[str, list[int]] = {person: [] for each in of_people for person in self.find_people(each)}
+        tracks = people["track"].filter(pc.is_in(people["person"], pa.array(list(found), pa.string()))).drop_null()
+        lanes = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
+        persons = dict(zip(lanes["track"].to_pylist(), lanes["person"].to_pylist(), strict=True))
+        rows = np.flatnonzero(pc.is_in(self._samples["track"], tracks))
+        for row, track in zip(rows.tolist(), self._samples["track"].take(rows).to_pylist(), strict=True):
+            if persons[track] in found:
+                found[persons[track]].append(row)
+        self._of_people |= found
 
     def _whole(self, row: int) -> _Spans:
         t0_s, t1_s = self._places.t0_s.item(row), self._places.t1_s.item(row)

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom._review.doubt import Doubts
+from faceloom.building._overview.doubt import Doubts
 from faceloom.building._recipe import Recipe
 from faceloom.curation.config import CurationConfig
 

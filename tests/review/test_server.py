@@ -182,7 +182,7 @@ def test_a_running_build_a_taken_port_and_a_second_review_are_named(dataset, ser
     assert code == 2
     assert f"port {port}: another program is using it; choose another with --port" in error
     assert "already served by faceloom review" in run("review", original.with_name("served"))[2]
-    assert "needs a local folder" in run("review", "memory://somewhere/set")[2]
+    assert "no readable dataset" in run("review", "memory://somewhere/set")[2]
     assert "has no export" in run("review", dataset, "--update-export")[2]
     assert not list(dataset.glob("driver*"))
 

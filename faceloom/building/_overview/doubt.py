@@ -34,14 +34,14 @@ class Doubts:
 
     config: CurationConfig
     share: Floats
-    rule: NDArray[np.intp]
+    rule: NDArray[np.int16]
     value: Floats
     threshold: Floats
 
     @classmethod
     def of(cls, statistics: Mapping[str, Floats], samples: int, config: CurationConfig) -> "Doubts":
         """Judge so many ``samples`` by their ``statistics``, each ``[N]`` with NaN for what was not measured."""
-        found = cls(config, np.zeros(samples), np.zeros(samples, np.intp), np.zeros(samples), np.zeros(samples))
+        found = cls(config, np.zeros(samples), np.zeros(samples, np.int16), np.zeros(samples), np.zeros(samples))
         for number, rule in enumerate(_rules(config)):
             value, threshold = (
                 np.broadcast_to(evaluate(part, statistics, config), samples) for part in (rule.value, rule.threshold)

@@ -1,0 +1,45 @@
+"""Tells whether files and folders have changed, on a disk or behind a URL."""
+
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from faceloom.shards._format.remote_files import list_entries
+from faceloom.storage.location import is_remote
+
+_RELIST_S = 60.0
+_VERSION = ("size", "ETag", "etag", "mtime", "last_modified", "updated", "created")
+
+
+def version_in(entry: Mapping[str, object]) -> tuple[object, ...]:
+    """What changes with a remote file, of all that its storage says of it."""
+    return tuple(map(entry.get, _VERSION))
+
+
+class Stamps:
+    """A remote folder has no time of its own, and may be large. So it is listed only every :data:`_RELIST_S`."""
+
+    def __init__(self) -> None:
+        self._folders: dict[Path, tuple[float, object]] = {}
+
+    def read(self, paths: Sequence[Path]) -> dict[Path, object]:
+        """What changes with each of ``paths``, which are in one storage; None for a missing one. Raises ``OSError``."""
+        if not is_remote(paths[0]):  # files appear in their folders by renaming, which changes the folder's time
+            found = {path: path.stat() if path.exists() else None for path in paths}
+            return {path: each and (each.st_mtime_ns, each.st_size) for path, each in found.items()}
+        listed = {folder: list_entries(folder) for folder in {path.parent for path in paths}}
+        entries = {path: listed[path.parent].get(path.name) for path in paths}
+        return {
+            path: each and (version_in(each) if each["type"] == "file" else self._read_folder(path))
+            for path, each in entries.items()
+        }
+
+    def forget(self) -> None:
+        """List the folders again next time, because a command has written."""
+        self._folders.clear()
+
+    def _read_folder(self, folder: Path) -> object:
+        if folder not in self._folders or time.monotonic() - self._folders[folder][0] > _RELIST_S:
+            versions = frozenset((name, version_in(each)) for name, each in list_entries(folder).items())
+            self._folders[folder] = time.monotonic(), hash(versions)
+        return self._folders[folder][1]

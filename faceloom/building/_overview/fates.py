@@ -1,0 +1,39 @@
+"""What an export has made of each sample."""
+
+from functools import reduce
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.exports._recut import find_exported_twins
+from faceloom.curation.exports.outcomes import SCHEMA, _read_fragments
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.left_out import REASONS
+from faceloom.shards._format.nulls import null_where
+from faceloom.shards._format.sample_places import read_places
+
+_COLUMNS = ["clip_id", "outcome", "message"]
+_TWIN = pa.struct([("clip_id", pa.string()), ("part", pa.int32())])
+
+
+def list_fates(table: SampleTable, export: Path, chooses: bool) -> pa.Table:
+    """For each stored sample, whether it is ``listed`` for the trainer, and why the export itself has found it ``unfit``.
+
+    ``twin`` is the earlier sample under whose name it was exported. An export that ``chooses`` takes only some samples.
+    Raises :class:`UserError` for damage.
+    """
+    samples = pa.concat_tables(read_places(table.root, table.sources.parts, ["clip_id", "part"]))
+    read = dict(_read_fragments(export, None, _COLUMNS))
+    rows = pa.concat_tables([SCHEMA.empty_table().select(_COLUMNS), *read.values()], promote_options="permissive")
+    ids, twins = samples["clip_id"].combine_chunks(), find_exported_twins(table.root, export)
+    twin = pa.array(list(twins.values()), _TWIN).take(pc.index_in(ids, pa.array(list(twins), pa.string())))
+    at = pc.index_in(pc.coalesce(pc.struct_field(twin, "clip_id"), ids), rows["clip_id"])
+    outcome, message = (rows[name].combine_chunks().take(at) for name in ("outcome", "message"))
+    listed, said = pc.equal(outcome, "exported").fill_null(False), message.fill_null("")
+    is_fit = reduce(pc.or_, (pc.starts_with(said, reason) for reason in REASONS), listed)
+    # Any other sample without a row is not cut yet.
+    unchosen = chooses & np.asarray(at.is_null()) & np.isin(samples["part"], list(read))
+    unfit = pc.if_else(unchosen, "was not chosen for the export", null_where(is_fit, message))
+    return pa.table({"listed": listed, "unfit": unfit, "twin": twin})

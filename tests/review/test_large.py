@@ -1,0 +1,82 @@
+"""A large build is shown from its stored overview, and as if all its blocks had been read."""
+
+import pyarrow.parquet as pq
+import pytest
+
+from bench.scale_audit import write
+from faceloom._review import cards
+from faceloom._review.listing import Query, rows_for
+from faceloom._review.state import State
+from faceloom.building._cataloguing import update_catalogue
+from faceloom.building._overview import run as overview
+from faceloom.curation.exports.outcomes import fragment_path
+from faceloom.errors import UserError
+from faceloom.shards._format.places import read_samples
+from faceloom.shards._format.receipts import key_of
+from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.storage.location import location
+from tests.review.test_media import take_down
+from tests.shards.decided import decide
+
+
+@pytest.fixture
+def build(tmp_path, monkeypatch):
+    monkeypatch.setattr(overview, "LEAST_SAMPLES", 1)
+    write(tmp_path, 6, 120)
+    (tmp_path / "dataset/catalogue").mkdir()
+    update_catalogue(tmp_path / "dataset")
+    return tmp_path
+
+
+def show(build):
+    state = State(build / "dataset", build / "export")
+    queries = Query(status="all"), Query(reverse=True), Query(text="person 00000003")
+    return cards.summary(state) | {"edition": ""}, [cards.cards(state, each, rows_for(state, each)) for each in queries]
+
+
+def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
+    root, fragment = build / "dataset", fragment_path(build / "export", 2)
+    rows = read_samples(root).to_pylist()
+    revised = {"revisions": (_Revision(replaced=(rows[5]["clip_id"],), parts=(0,)),)}
+    changes = [
+        lambda: decide(root, "caption", rows[30]["source_key"], text="mine"),
+        lambda: pq.write_table(pq.read_table(fragment)[:3], fragment),
+        lambda: DatasetRecord.load(root).model_copy(update=revised).save(root),
+        lambda: take_down(root, key_of("clip", rows[70]["clip_id"])),
+    ]
+    before = show(build)
+    assert all(card["id"] in card["caption"] and card["prompt"] in (None, card["caption"]) for card in before[1][0])
+    for change in changes:
+        overview.update_overview(root)
+        assert show(build) == before
+        change()
+        with monkeypatch.context() as small:
+            small.setattr(overview, "LEAST_SAMPLES", 1000)
+            expected = show(build)
+        assert show(build) == expected != before
+        before = expected
+    (root / "catalogue/review_ranking.parquet").write_bytes(b"damaged")
+    assert show(build) == before
+
+
+def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
+    remote = location(s3.put_folder(build, "large"))
+    overview.update_overview(remote / "dataset")
+    s3.lines.clear()
+    state = State(remote / "dataset", remote / "export")
+    cards.summary(state)
+    first = rows_for(state, Query(status="all"))[:1]
+    assert s3.count(r"/part-0000[1-9]|catalogue/ledger") == 0
+    s3.lines.clear()
+    assert cards.cards(state, Query(), first) == show(build)[1][0][:1]
+    assert s3.count("/part-") == 3
+    s3.lines.clear()
+    state.refresh()
+    assert len(s3.lines) == 2
+
+
+def test_the_limit_is_named(build, monkeypatch):
+    monkeypatch.setattr(overview, "MOST_SAMPLES", 100)
+    overview.update_overview(build / "dataset")
+    with pytest.raises(UserError, match="has 120 samples, and review shows at most 100"):
+        show(build)
