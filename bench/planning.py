@@ -2,22 +2,27 @@
 
     python -m bench.planning 100000
     python -m bench.planning 100000 --captions    # a text file beside each video
+    python -m bench.planning 100000 --out DIR     # leaves nine blocks in ten as decided, so that the next call resumes
 
 Compare two sizes to get the costs of a file. URLs have about 100 characters. The tasks run on a local Ray that is taken for a
 large cluster. No video is opened: each lasts 30 s, and every twentieth 150 s.
 """
 
 import argparse
+import hashlib
 import multiprocessing
 import os
 import resource
 import time
 from collections.abc import Sequence
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import psutil
+import pyarrow as pa
+import pyarrow.parquet as pq
 from rich.console import Console
 
 from faceloom.building import _setup
@@ -25,8 +30,11 @@ from faceloom.building._curating import _keep_listing
 from faceloom.building._request import Request
 from faceloom.building._sources.relisting import Relisting
 from faceloom.curation import _pieces
-from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.manifest.clips import Clip, record_batches
+from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.cluster import connect
+from faceloom.shards._format.changed_columns import with_columns
+from faceloom.shards.dataset import ledger_path
 from faceloom.storage.location import location
 from tests.s3 import BUCKET, Endpoint
 from tests.s3_keys import make_server
@@ -59,7 +67,7 @@ def serve(videos: int, suffixes: Sequence[str]) -> None:
     os.environ.update(Endpoint(server).environment)
 
 
-def plan_build(out: Path) -> None:
+def plan_build(out: Path, *, decides: bool) -> None:
     """Take the steps, and print a line for each."""
     request = Request(location(f"s3://{BUCKET}/talks"), out, overrides=["face.encoder=none"], address="local")
     setup, times_s = _setup.Setup(request, Console(quiet=True)), [time.process_time()]
@@ -85,6 +93,22 @@ def plan_build(out: Path) -> None:
         print(f"before curation: {times_s[-1] - times_s[0]:.2f} s")
         take(plan._seconds)
         end(f"{sum(1 for _ in plan.blocks())} blocks")
+        if decides and not plan.done:
+            decide(plan)
+
+
+def decide(plan: CurationPlan) -> None:
+    """Write the record, and of the ledger the columns that planning reads."""
+    plan.record.save(plan.out)
+    ledger_path(plan.out, 0).parent.mkdir()
+    for part, clips in islice(plan.blocks(), plan.blocks_left * 9 // 10):
+        checksums = [f"1:{hashlib.sha256(clip.path.encode()).hexdigest()[:32]}" for clip in clips]
+        rows = with_columns(
+            pa.table(next(record_batches(clips))), file_checksum=checksums, outcome=["kept"] * len(clips)
+        )
+        pq.write_table(
+            rows.replace_schema_metadata({"run": plan.record.config_fingerprint}), ledger_path(plan.out, part)
+        )
 
 
 def main() -> None:
@@ -92,13 +116,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("videos", type=int)
     parser.add_argument("--captions", action="store_true")
+    parser.add_argument("--out", type=Path)
     given = parser.parse_args()
     serve(given.videos, [".mp4", ".txt"] if given.captions else [".mp4"])
     connect("local")
     _setup.Setup._join_running_cluster = lambda _: 1024.0
     _pieces.LengthReader = MadeUpLengths
     with TemporaryDirectory() as folder:
-        plan_build(Path(folder, "out"))
+        plan_build(given.out or Path(folder, "out"), decides=given.out is not None)
 
 
 if __name__ == "__main__":

@@ -6,10 +6,11 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from pathlib import Path
+from posixpath import dirname
 from typing import Any
 
 import numpy as np
@@ -19,8 +20,8 @@ from faceloom.curation.footage._length import local_length_s
 from faceloom.curation.footage._remote_length import NoRanges, remote_length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.host._counting import counting, showing_counts
-from faceloom.runtime._tasks import map_tasks
+from faceloom.host._counting import counting
+from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.runtime.subprocesses import _Pool
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import is_photo
@@ -36,10 +37,14 @@ LENGTH = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A clip's id and its seconds; NaN if they are unknown. Tables of these are in the order of the ids."""
 _READERS = 16
 _LOCAL_FILES, _REMOTE_FILES = 64, 8  # for which it pays to start another reader
-_BATCH_CLIPS, _TASK_CLIPS = 1024, 256
+_BATCH_CLIPS, _TASK_CLIPS, _TASKS = 1024, 256, 8192
 _CLUSTER_CLIPS = 4096
 """From so many clips on, a cluster reads their lengths."""
-_STORED_EVERY_S = 30.0
+_WAKING_CLIPS = 65_536
+"""From so many on, even a cluster with few CPUs does: the tasks make an autoscaler add nodes."""
+_STORED_EVERY_S, _STORED_CLIPS = 30.0, 2_000_000
+"""A larger table is stored less often."""
+_Span = tuple[str, float, float | None]
 
 
 @dataclass(frozen=True)
@@ -144,12 +149,13 @@ class LengthReader:
 
 
 def _make_absolute(path: str) -> str:
-    return path if _is_url(path) and not split_member(path) else str(location(path).absolute())
+    is_absolute = path.startswith("/") or _is_url(inside[0] if (inside := split_member(path)) else path)
+    return path if is_absolute else str(location(path).absolute())
 
 
 def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
     """Whether a cluster reads the lengths of so many ``clips`` sooner than the driver."""
-    return clips >= _CLUSTER_CLIPS and count_cpus() > _READERS
+    return clips >= _CLUSTER_CLIPS and (count_cpus() > _READERS or (clips >= _WAKING_CLIPS and is_connected()))
 
 
 def read_lengths(
@@ -159,13 +165,14 @@ def read_lengths(
     table = np.zeros(len(ids), LENGTH)
     table["clip"], table["seconds"] = ids, math.nan
     if reading.join is not None and uses_cluster(len(ids), reading.join):
-        batches = _read_on_cluster(clips, reader)
+        batches = _read_on_cluster(clips, len(ids), reader)
     else:
         batches = map(reader.lengths, _batched(clips, _BATCH_CLIPS))
     positions, stored_s = counting(range(len(ids)), len(ids), "length"), time.monotonic()
+    every_s = _STORED_EVERY_S * max(1.0, len(ids) / _STORED_CLIPS)
     for seconds in batches:
         table["seconds"][list(islice(positions, len(seconds)))] = seconds
-        if reading.store_in is not None and time.monotonic() - stored_s >= _STORED_EVERY_S:
+        if reading.store_in is not None and time.monotonic() - stored_s >= every_s:
             # What could not be read is asked again: the user may stop this run to mend its storage.
             _add_lengths(reading.store_in, table[~np.isnan(table["seconds"])])
             stored_s = time.monotonic()
@@ -178,24 +185,23 @@ def _add_lengths(out: Path, table: NDArray[Any]) -> None:
         store_lengths(out, merged(stored_lengths(out), table))
 
 
-def _read_on_cluster(clips: Iterator[Clip], reader: LengthReader) -> Iterator[list[float]]:
-    placed = (replace(clip, path=_make_absolute(clip.path)) for clip in clips)
-    answers = map_tasks(partial(_read_in_task, reader.make_single), _batched(placed, _TASK_CLIPS), "batch")
-    while True:
-        with showing_counts(None):
-            some = list(islice(answers, _READERS))
-        if not some:
-            return
+def _read_on_cluster(clips: Iterator[Clip], count: int, reader: LengthReader) -> Iterator[list[float]]:
+    size = max(_TASK_CLIPS, math.ceil(count / _TASKS))
+    spans = ([(_make_absolute(clip.path), clip.t0_s, clip.t1_s) for clip in some] for some in _batched(clips, size))
+    answers = map_tasks(partial(_read_in_task, reader.make_single), spans, None, math.ceil(count / size))
+    while some := list(islice(answers, _READERS)):
         # The pieces must not depend on which node was asked, so the driver has the last word on a failure.
-        again = iter(reader.lengths([clip for _, failed in some for clip in failed]))
-        yield [next(again) if math.isnan(each) else each for seconds, _ in some for each in seconds]
+        again = iter(reader.lengths([each for own in some for each in own if isinstance(each, Clip)]))
+        yield [next(again) if isinstance(each, Clip) else each for own in some for each in own]
 
 
-def _read_in_task(make_reader: Callable[[], LengthReader], clips: list[Clip]) -> tuple[list[float], list[Clip]]:
-    """The lengths, and the clips that have none."""
+def _read_in_task(make_reader: Callable[[], LengthReader], spans: list[_Span]) -> list[float | Clip]:
+    """The lengths. A clip stands for a failure that may be this node's: it has read no other URL in that folder."""
+    clips = [Clip("", "", *span) for span in spans]
     with closing(make_reader()) as reader:
-        seconds = reader.lengths(clips)
-    return seconds, [clip for clip, each in zip(clips, seconds, strict=True) if math.isnan(each)]
+        found = list(zip(clips, reader.lengths(clips), strict=True))
+    read = {dirname(clip.path) for clip, seconds in found if seconds > 0 and "://" in clip.path}
+    return [clip if math.isnan(seconds) and dirname(clip.path) not in read else seconds for clip, seconds in found]
 
 
 def _batched(clips: Iterator[Clip], size: int) -> Iterator[list[Clip]]:

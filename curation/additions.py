@@ -51,10 +51,14 @@ class Additions:
         while block := list(islice(new, size)):
             yield block
 
-    def _new(self) -> Iterator[Clip]:
+    def _new(self, wanted: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
+        """The new clips, or those of them that are ``wanted``."""
         is_new = self._is_new
         if is_new is None:
             _, is_new = _sort_clips(self.manifest, self.limit, self.known, self.taken_down)
+        if wanted is not None:
+            rows, is_new = np.flatnonzero(is_new)[: len(wanted)], np.zeros(len(is_new), bool)
+            is_new[rows] = wanted[: len(rows)]
         for clip in self.manifest._chosen(is_new):
             # The manifest calls the first of two equal files the original. Here it is the one that was decided first.
             source = clip.dataset, clip.source_key

@@ -5,7 +5,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import chain, islice
+from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -114,10 +114,9 @@ class CurationPlan:
         """The seconds of each clip, by block, for the blocks of this manifest; empty without pieces."""
         if self._pieces is None:
             return {}
-        summary = self.record.manifest
-        numbers = range(len(summary.earlier), summary.blocks)
-        ends = np.cumsum([summary.block_rows(number) for number in numbers], dtype=int)
-        return dict(zip(numbers, np.split(_new_seconds(self._pieces, self.additions), ends), strict=False))
+        sizes = _list_sizes(self.record.manifest)
+        ends = np.cumsum(list(sizes.values()), dtype=int)
+        return dict(zip(sizes, np.split(_new_seconds(self._pieces, self.additions), ends), strict=False))
 
     @property
     def blocks_left(self) -> int:
@@ -131,14 +130,12 @@ class CurationPlan:
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """The number and the clips of each block that is not done."""
-        size, earlier = self.record.manifest.block_clips, len(self.record.manifest.earlier)
-        blocks = self.manifest.blocks(size, self.limit) if self.additions is None else self.additions.blocks(size)
-        if sizes := self.record.manifest.sizes:
-            remaining = chain.from_iterable(blocks)
-            blocks = (list(islice(remaining, rows)) for rows in sizes)
-        for number, clips in enumerate(blocks, earlier):
-            if number not in self.done:
-                yield number, clips
+        sizes = _list_sizes(self.record.manifest)
+        is_left = np.repeat([number not in self.done for number in sizes], list(sizes.values())).astype(bool)
+        clips = self.manifest._chosen(is_left) if self.additions is None else self.additions._new(is_left)
+        for number, size in sizes.items():
+            if number not in self.done and (block := list(islice(clips, size))):
+                yield number, block
 
     @property
     def never_written(self) -> list[int]:
@@ -299,6 +296,13 @@ def _recall_lengths(out: Path, before: DatasetRecord | None, *, is_revised: bool
 def _without_listing(config: Mapping[str, Any]) -> dict[str, Any]:
     """The record remembers what is listed, but no verdict depends on that."""
     return {section: settings for section, settings in config.items() if section != "listing"}
+
+
+def _list_sizes(summary: ManifestSummary) -> dict[int, int]:
+    """The number of clips in each block of the last manifest."""
+    step = summary.block_clips
+    even = (min(step, left) for left in range(summary.clips - sum(summary.earlier), 0, -step))
+    return dict(enumerate(summary.sizes or even, len(summary.earlier)))
 
 
 def _new_seconds(pieces: Pieces, added: Additions | None) -> NDArray[np.float64]:

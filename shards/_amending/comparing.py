@@ -35,6 +35,8 @@ CLIPS = pa.schema(
         "box": pa.list_(pa.float64()),
     }
 )
+_MANY_CLIPS = CLIPS.set(CLIPS.get_field_index("labels"), pa.field("labels", pa.large_string()))
+"""The captions of millions of rows have more than the 2 GiB of a plain column."""
 _OF_LEDGER = pa.schema(
     [*CLIPS, *((name, pa.string()) for name in ("of_clip", "file_checksum", "duplicate_of")), ("part", pa.int32())]
 )
@@ -63,7 +65,7 @@ def compare_rows(
     Unless the listing ``erases``, it only adds a licence and labels: a folder cannot say that a video has none.
     """
     # Most absent rows have the ids of the ledger, which is far cheaper than comparing spans.
-    known = pa.concat_tables([listed, absent]).combine_chunks()
+    known = pa.concat_tables([listed, absent]).cast(_MANY_CLIPS).combine_chunks()
     index, replaced, moves = (
         IdIndex(known["clip_id"]),
         IdIndex(list_replaced(record.revisions)),
@@ -80,7 +82,7 @@ def compare_rows(
             at = null_unless(
                 pc.or_(pc.less(at, len(listed)), pc.and_not(is_same, np.isin(hash_sources(rows), retired))), at
             )
-        now = known.take(at)
+        now = known.take(at).cast(CLIPS)
         tables.append(with_columns(rows.select(_OF_CLIP), listed=now["clip_id"].is_valid()))
         lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows[:0])
         is_doubted = pc.and_(rows["person_id"].is_valid(), now["person_id"].is_null())

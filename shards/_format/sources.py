@@ -14,6 +14,7 @@ from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.inventory import open_if_there
 
 SOURCES_NAME = "sources.parquet"
+_HASHED_ROWS = 16_384
 PATHS = ("path", "audio_path")
 SCHEMA = pa.schema(
     [
@@ -36,9 +37,13 @@ A row with ``unread_photos`` is no source: that footage has ``size`` photos, and
 
 def hash_texts(*columns: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
     """A hash for each row of these columns."""
-    joined = pc.binary_join_element_wise(*(each.cast(pa.string()).fill_null("") for each in columns), "\0")
-    digests = (hashlib.blake2b(text, digest_size=8).digest() for text in joined.cast(pa.binary()).to_pylist())
-    return np.frombuffer(b"".join(digests), ">u8").astype(np.uint64)
+    hashes = np.empty(len(columns[0]), np.uint64)
+    for at in range(0, len(hashes), _HASHED_ROWS):
+        texts = (each.slice(at, _HASHED_ROWS).cast(pa.large_string()).fill_null("") for each in columns)
+        joined = pc.binary_join_element_wise(*texts, pa.scalar("\0", pa.large_string())).cast(pa.large_binary())
+        digests = (hashlib.blake2b(text, digest_size=8).digest() for text in joined.to_pylist())
+        hashes[at : at + _HASHED_ROWS] = np.frombuffer(b"".join(digests), ">u8")
+    return hashes
 
 
 def hash_sources(rows: pa.Table | pa.RecordBatch) -> NDArray[np.uint64]:

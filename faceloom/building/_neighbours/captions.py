@@ -4,34 +4,48 @@ They are stored like those of ``faceloom captions``.
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from faceloom.building._neighbours.folders import read_small
-from faceloom.building._neighbours.readings import Readings
+from faceloom.building._neighbours.readings import Readings, parse_answer
 from faceloom.building._neighbours.unused import Unused
 from faceloom.building._neighbours.wording import LONG_S, no_caption
+from faceloom.building._sources.tables import flags, hash_originals
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.inputs._plain_text import decoded, one_line
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._contents.clips import ClipTable
+from faceloom.runtime.lease import _check_held
+from faceloom.shards._contents.clips import ROW, ClipTable
 from faceloom.shards._format.captions import CAPTIONS, StoredCaptions, by_clip
-from faceloom.shards._format.catalogue import Catalogue
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import PHOTO
-from faceloom.shards._format.receipts import COLUMNS, kept_out
+from faceloom.shards._format.receipts import COLUMNS, KeptOut, kept_out
+from faceloom.shards._format.sources import hash_sources
 from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
 """Dataset and source key."""
+FILES = pa.schema({"source": pa.uint64(), "path": pa.large_string(), "photo": pa.bool_()})
+"""A row for each listed source, by its hash. ``path`` is its text file, if it has one."""
 
 _MOST_KIB = 64
+_TASKS, _LEAST_VOLUMES = 32, 8
+"""Few, because each task reads the record and lists the captions."""
+_SOURCES = pa.schema({"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()})
+"""A source, the one that it is a copy of, up to which second it is known, and whether it is a photo or has samples."""
+_NO_FILE = ("", 0.0, None)
 
 
 @dataclass
@@ -44,62 +58,98 @@ class Captioned:
     """The files that are the caption of a long video."""
     of_photos: dict[Source, Caption | None] = field(default_factory=dict)
     """These are not stored here. A photo is missing if it is not listed, or if its file cannot be read now."""
+    refused: dict[str, str] = field(default_factory=dict)
+    """The files that are not used, with the reasons."""
 
 
-def give_captions(dataset: Path, files: Mapping[Source, str | None], unused: Unused, readings: Readings) -> Captioned:
-    """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are None if there is none.
+def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Readings) -> Captioned:
+    """Make the captions of the complete ``dataset`` follow the ``files`` of its sources, which are :data:`FILES`.
 
     A caption from anywhere else stays, unless the build made it. So does that of a source that is no longer listed, or whose
     file cannot be read now.
     Raises :class:`UserError` if the dataset is damaged, or while another command writes captions.
     """
     done = Captioned()
-    with writing(dataset, "build", "captions") as lease:
-        record = DatasetRecord.load_complete(dataset)
-        parts, taken_down, restored = range(record.manifest.blocks), kept_out(dataset), set(record.restored)
+    with writing(dataset, "build", "captions"):
+        record, root = DatasetRecord.load_complete(dataset), dataset.absolute()
+        parts = range(record.manifest.blocks)
+        step = VOLUME_BLOCKS * max(_LEAST_VOLUMES, math.ceil(len(parts) / VOLUME_BLOCKS / _TASKS))
+        groups = [parts[at : at + step] for at in parts[::step]]
         catalogue_captions(dataset)
-        questions = _ask(dataset, parts, files) if any(files.values()) else {}
-        distinct = list(dict.fromkeys(questions.values()))
-        answers = dict(zip(distinct, readings.answer(distinct), strict=True))
+        has_files = files["path"].null_count < len(files)
+        found = list(_map_groups(partial(_list_sources, root), groups, len(groups))) if has_files else []
+        asked = _ask(files, found)
+        asked = asked.append_column("answer", readings.answer(asked.select(["path", "seconds"])))
         readings.store()
-        ledgers = ClipTable(dataset, parts).blocks([*COLUMNS, "outcome", "rule", "labels"])
-        for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
-            photos = ledger.filter(pc.equal(ledger["rule"], PHOTO))
-            for source, labels in zip(_sources(photos), photos["labels"].to_pylist(), strict=True):
-                path, _ = question = questions.get(source, ("", 0.0))
-                caption = _take(path, answers[question], unused) if path else None
-                if source in files and not isinstance(answers.get(question), OSError):
-                    done.of_photos[source] = of_table(labels) or caption
-            if not questions and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
-                done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
-                continue
-            kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
-            before = by_clip(stored)
-            now = dict(before)
-            for clip, source, labels in zip(
-                kept["clip_id"].to_pylist(), _sources(kept), kept["labels"].to_pylist(), strict=True
-            ):
-                if clip in restored:  # the text file describes the video that has taken its place
-                    continue
-                path, seconds = question = questions.get(source, ("", 0.0))
-                caption = _take(path, answers[question], unused) if path else None
-                by_build = clip in before and before[clip].source.startswith(BY_BUILD)
-                stays = clip in before and before[clip].source != FROM_FILE and not by_build
-                other = before[clip] if stays else of_table(labels)
-                if path and other:
-                    now[clip] = other
-                    unused.refuse(path, _outranked(other))
-                elif caption:
-                    now[clip] = caption
-                    if seconds >= LONG_S:
-                        done.of_long_videos[path] = None
-                elif source in files and not (other or by_build) and not isinstance(answers.get(question), OSError):
-                    now.pop(clip, None)
-            done.samples += len(current := kept["clip_id"].to_pylist())
-            done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
-            if now != before:
-                lease.check()
-                write_captions(dataset, part, now)
+        shares = (asked.filter(pc.is_in(asked["source"], each["source"])) for each in found)
+        jobs = zip(groups, shares if found else [asked] * len(groups), strict=True)
+        follow = partial(_follow_files, root, np.sort(files["source"]), kept_out(dataset), set(record.restored))
+        for some in _map_groups(follow, jobs, len(groups)):
+            done.samples += some.samples
+            done.from_files += some.from_files
+            done.of_long_videos |= some.of_long_videos
+            done.of_photos |= some.of_photos
+            for path, reason in some.refused.items():
+                unused.refuse(path, reason)
+    return done
+
+
+def _map_groups(function: Callable[[Any], Any], jobs: Iterable[Any], total: int) -> Iterator[Any]:
+    """A single group shows the count of its blocks."""
+    return map_tasks(function, jobs, "batch", total) if total > 1 else map(function, jobs)
+
+
+def _follow_files(
+    dataset: Path, listed: NDArray[np.uint64], taken_down: KeptOut, restored: set[str], job: tuple[range, pa.Table]
+) -> Captioned:
+    """Write the captions of some parts, given the answers about their sources. The ``listed`` sources are sorted."""
+    (parts, asked), done = job, Captioned()
+    rows = zip(*asked.to_pydict().values(), strict=True)
+    answers = {source: (path, seconds, parse_answer(text)) for source, path, seconds, text in rows}
+
+    def look_up(rows: pa.Table) -> Iterator[tuple[str, float, Caption | None, bool]]:
+        """For each row: its file, its source's seconds, the file's caption, and whether it is known what the file says."""
+        sources = hash_sources(rows)
+        are_listed = listed.searchsorted(sources) < listed.searchsorted(sources, "right")
+        for source, is_listed in zip(sources.tolist(), are_listed.tolist(), strict=True):
+            path, seconds, answer = answers.get(source, _NO_FILE)
+            caption = _take(path, answer, done.refused) if path else None
+            yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
+
+    ledgers = ClipTable(dataset, parts).blocks([*COLUMNS, "outcome", "rule", "labels"])
+    for (part, ledger), stored in zip(ledgers, StoredCaptions(dataset).read(parts), strict=True):
+        if len(photos := ledger.filter(pc.equal(ledger["rule"], PHOTO))):
+            for row, (_, _, caption, is_known) in zip(photos.to_pylist(), look_up(photos), strict=True):
+                if is_known:
+                    done.of_photos[row["dataset"], row["source_key"]] = of_table(row["labels"]) or caption
+        if not answers and (stored is None or FROM_FILE not in stored["caption_from"].unique().to_pylist()):
+            done.samples += pc.sum(pc.equal(ledger["outcome"], "kept"), min_count=0).as_py()
+            continue
+        kept = taken_down.without(ledger.filter(pc.equal(ledger["outcome"], "kept")))
+        before, current = by_clip(stored), kept["clip_id"].to_pylist()
+        now = dict(before)
+        # The text file of a restored clip describes the video that has taken its place.
+        kept = kept.filter(np.array([clip not in restored for clip in current], bool))
+        for clip, labels, (path, seconds, caption, is_known) in zip(
+            kept["clip_id"].to_pylist(), kept["labels"].to_pylist(), look_up(kept), strict=True
+        ):
+            by_build = clip in before and before[clip].source.startswith(BY_BUILD)
+            stays = clip in before and before[clip].source != FROM_FILE and not by_build
+            other = before[clip] if stays else of_table(labels)
+            if path and other:
+                now[clip] = other
+                done.refused.setdefault(path, _outranked(other))
+            elif caption:
+                now[clip] = caption
+                if seconds >= LONG_S:
+                    done.of_long_videos[path] = None
+            elif is_known and not (other or by_build):
+                now.pop(clip, None)
+        done.samples += len(current)
+        done.from_files += sum(now[clip].source == FROM_FILE for clip in current if clip in now)
+        if now != before:
+            _check_held()
+            write_captions(dataset, part, now)
     return done
 
 
@@ -108,24 +158,39 @@ def catalogue_captions(dataset: Path) -> None:
     Catalogue(dataset).update([CAPTIONS], map_tasks)
 
 
-def _ask(dataset: Path, parts: Sequence[int], files: Mapping[Source, str | None]) -> dict[Source, tuple[str, float]]:
-    """For each photo and source with samples, its file or else its copy's, and up to which second the source is known."""
-    found, seconds, sampled = dict(files), dict[Source, float](), set[Source]()
-    columns = ["duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
-    for _, ledger in ClipTable(dataset, parts).blocks(["dataset", "source_key", *columns]):
-        for source, copied, t0_s, lasts_s, outcome, rule in zip(
-            _sources(ledger), *ledger.select(columns).to_pydict().values(), strict=True
-        ):
-            seconds[source] = max(seconds.get(source, 0.0), t0_s + (lasts_s or 0.0))
-            if outcome == "kept" or rule == PHOTO:
-                sampled.add(source)
-            if (original := (source[0], copied)) in found and not found[original]:
-                found[original] = files.get(source)
-    return {source: (path, seconds[source]) for source, path in found.items() if path and source in sampled}
+def _list_sources(dataset: Path, parts: range) -> pa.Table:
+    """The :data:`_SOURCES` of these parts, in their order. A source may have several rows."""
+    tables = [_SOURCES.empty_table()]
+    columns = ["dataset", "source_key", "duplicate_of", "t0_s", "duration_s", "outcome", "rule"]
+    for rows in ClipTable(dataset, parts).batches(columns):
+        seconds = pc.add(rows["t0_s"], rows["duration_s"].fill_null(0.0))
+        sampled = flags(pc.equal(rows["outcome"], "kept")) | flags(pc.equal(rows["rule"], PHOTO))
+        own = pa.table([hash_sources(rows), hash_originals(rows), seconds, sampled], _SOURCES)
+        each = own.append_column(ROW, rows[ROW]).group_by(["source", "original"], use_threads=False)
+        each = each.aggregate([("seconds", "max"), ("sampled", "any"), (ROW, "min")]).sort_by(f"{ROW}_min")
+        tables.append(pa.table(each.select(["source", "original", "seconds_max", "sampled_any"]).columns, _SOURCES))
+    return pa.concat_tables(tables)
 
 
-def _sources(rows: pa.Table) -> Iterator[Source]:
-    return zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
+def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
+    """Each photo and ``source`` with samples, the ``path`` of its file or else its copy's, and its known ``seconds``."""
+    rows = pa.concat_tables([_SOURCES.empty_table(), *found])
+    files = files if found else files[:0]
+    rows = rows.filter(pc.is_in(rows["source"], files["source"]))
+    at, originals = (
+        np.asarray(pc.index_in(rows[name], files["source"]).fill_null(-1)) for name in ("source", "original")
+    )
+    seconds, is_sampled = np.zeros(len(files)), np.zeros(len(files), bool)
+    np.fmax.at(seconds, at, np.asarray(rows["seconds"]))
+    is_sampled[at[flags(rows["sampled"])]] = True
+    has_file, givers = flags(files["path"].is_valid()), np.arange(len(files))
+    gives = (originals >= 0) & has_file[at] & ~has_file[originals]
+    takers, first = np.unique(originals[gives], return_index=True)
+    givers[takers] = at[gives][first]
+    asked = is_sampled & has_file[givers]
+    return pa.table(
+        {"source": files["source"].filter(asked), "path": files["path"].take(givers[asked]), "seconds": seconds[asked]}
+    )
 
 
 def read_caption(path: str, video_s: float) -> tuple[str, None] | tuple[None, str]:
@@ -139,11 +204,11 @@ def read_caption(path: str, video_s: float) -> tuple[str, None] | tuple[None, st
     return (one_line(text), None) if (reason := no_caption(text, video_s)) is None else (None, reason)
 
 
-def _take(path: str, answer: Any, unused: Unused) -> Caption | None:
-    """The caption in an answer of :func:`read_caption`. If there is none, ``unused`` learns why."""
+def _take(path: str, answer: Any, refused: dict[str, str]) -> Caption | None:
+    """The caption in an answer of :func:`read_caption`. If there is none, ``refused`` learns why."""
     text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
     if text is None:
-        unused.refuse(path, reason)
+        refused.setdefault(path, reason)
         return None
     return Caption(text, FROM_FILE)
 

@@ -5,15 +5,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+from numpy.typing import NDArray
 
 from faceloom.building._neighbours.folders import DETAILS, Folders, read_small
-from faceloom.building._neighbours.readings import Readings
+from faceloom.building._neighbours.readings import Readings, parse_answer
 from faceloom.building._neighbours.unused import Unused
 from faceloom.curation.manifest.clips import label_text, write_batches
 from faceloom.inputs._plain_text import one_line
 from faceloom.shards._format.card import ADDRESS_LABEL
+from faceloom.shards._format.sources import hash_sources
 from faceloom.storage.storage_errors import holds_secret
 
 UNKNOWN = "unknown"
@@ -32,34 +35,42 @@ class Details(NamedTuple):
     address: str | None
 
 
-def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Readings) -> None:
-    """Fill in ``licence`` and the label of the address where the local ``manifest`` has none."""
-    files: dict[str, str] = {}
+def add_details(manifest: Path, folders: Folders, unused: Unused, readings: Readings) -> NDArray[np.uint64]:
+    """Fill in ``licence`` and the label of the address where the local ``manifest`` has none.
+
+    Returns the source of each question to ``readings``.
+    """
+    batches, sources = [], []
     with pq.ParquetFile(manifest) as file:
-        for batch in file.iter_batches(_ROWS, columns=["path"]):
-            videos = batch["path"].unique().to_pylist()
-            files |= {video: found[0] for video in videos if (found := folders.beside(video, DETAILS))}
-    read, paths = {}, dict.fromkeys(files.values())
-    for path, details in zip(paths, readings.answer([(path,) for path in paths]), strict=True):
-        if isinstance(details, OSError):
-            unused.refuse(path, f"it cannot be read ({details.strerror}); fix that")
-        elif isinstance(details, str):
-            unused.refuse(path, details)
-        else:
-            unused.use(path)
-            read[path] = Details(*details)
-    known = {video: read[path] for video, path in files.items() if path in read and any(read[path])}
-    if known:
-        write_batches(_filled(manifest, known), manifest)
+        for batch in file.iter_batches(_ROWS, columns=["dataset", "source_key", "path"]):
+            found = (next(iter(folders.beside(video, DETAILS)), None) for video in batch["path"].to_pylist())
+            batches.append(pa.array(found, pa.large_string()))
+            sources.append(hash_sources(batch.filter(batches[-1].is_valid())))
+    files = pa.chunked_array(batches)
+    answers = readings.answer(pa.table({"path": files.drop_null()}))
+
+    def list_details() -> Iterator[Details | None]:
+        """For each clip."""
+        texts = (text for at in range(0, len(answers), _ROWS) for text in answers.slice(at, _ROWS).to_pylist())
+        for path in (path for batch in batches for path in batch.to_pylist()):
+            if isinstance(answer := path and parse_answer(next(texts)), OSError):
+                unused.refuse(path, f"it cannot be read ({answer.strerror}); fix that")
+            elif isinstance(answer, str):
+                unused.refuse(path, answer)
+            yield Details(*answer) if isinstance(answer, list) and any(answer) else None
+
+    if any(list_details()):
+        write_batches(_filled(manifest, list_details()), manifest)
+    return np.concatenate(sources)
 
 
-def _filled(manifest: Path, known: dict[str, Details]) -> Iterator[pa.RecordBatch]:
+def _filled(manifest: Path, known: Iterator[Details | None]) -> Iterator[pa.RecordBatch]:
     with pq.ParquetFile(manifest) as file:
         schema = file.schema_arrow
         for batch in file.iter_batches(_ROWS):
             licences, labels = batch["licence"].to_pylist(), batch["labels"].to_pylist()
-            for at, video in enumerate(batch["path"].to_pylist()):
-                if details := known.get(video):
+            for at in range(len(batch)):
+                if details := next(known):
                     licences[at] = (details.licence or UNKNOWN) if licences[at] == UNKNOWN else licences[at]
                     labels[at] = label_text(**{ADDRESS_LABEL: details.address} | json.loads(labels[at] or "{}"))
             filled = {"licence": pa.array(licences, pa.string()), "labels": pa.array(labels, pa.string())}

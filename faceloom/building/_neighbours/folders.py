@@ -2,6 +2,7 @@
 
 import re
 import stat
+from bisect import bisect_left
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -40,6 +41,8 @@ class Folders:
         self.others: dict[str, list[str]] = {}
         self.unlisted: set[str] = set()
         self._named: dict[str, dict[tuple[str, str], list[str]]] = {}
+        self._usual: dict[str, list[str]] = {}
+        """The sorted names that are just a video's stem and a kind. In ``_named``, millions would take gigabytes."""
         if not (is_file := footage.is_file()) or is_archive(footage.name):
             contents = walk_footage(self.survey, f"{absolute(footage)}{'!' * is_file}", listing)
             self.root = contents.root
@@ -48,18 +51,25 @@ class Folders:
 
     def beside(self, video: str, kind: str) -> list[str]:
         """The files of a ``kind`` (``CAPTION``, ``DETAILS`` or ``".srt"``) with the video's name, the nearest name first."""
+        if self.root is not None and not self.others:
+            return []
         folder, name, stem = split_video(video)
         if self.root is None and folder not in self._named:
             self._add(folder, self._names(folder))
-        if not (named := self._named.get(folder)):
+        named, usual = self._named.get(folder, {}), self._usual.get(folder, [])
+        if not named and not usual:
             return []
-        stems = dict.fromkeys((name, stem, UNMERGED.sub("", stem)))
-        exact = [file for each in stems for file in named.get((each, kind), ())]
+
+        def find(stem: str) -> list[str]:
+            files, at = named.get((stem, kind), []), bisect_left(usual, file := stem + kind)
+            return sorted([file, *files], reverse=True) if usual[at : at + 1] == [file] else files
+
+        exact = [file for each in dict.fromkeys((name, stem, UNMERGED.sub("", stem))) for file in find(each)]
         files = exact or named.get((f"/{stem.casefold()}", kind), [])
         if not files and kind == DETAILS and (video_id := _ID.search(stem)):
             # Ids such as "video" are not unique, so the title must agree, too.
             titles = (stem[: mark.start()] for mark in _CHAPTER_NUMBER.finditer(stem))
-            files = [file for title in titles for file in named.get((title + video_id[0], kind), ())]
+            files = [file for title in titles for file in find(title + video_id[0])]
         return [f"{folder}/{file}" for file in files]
 
     def shown(self, path: str) -> str:
@@ -71,17 +81,22 @@ class Folders:
         videos = set(filter(is_video, names))
         others = sorted((name for name in names if name not in videos and not is_companion(name)), reverse=True)
         named: dict[tuple[str, str], list[str]] = {}
-        stems = {compose(name.rpartition(".")[0]) for name in videos}
+        usual, stems = [], {compose(name.rpartition(".")[0]) for name in (videos if others else ())}
         for name in others:  # .txt comes before .TXT
             if ending := _ENDING.search(name):
                 stem, kind = compose(name[: ending.start()]), ending[0].lower()
                 kind = kind if kind in (CAPTION, DETAILS) else SUBTITLES[0]
-                named.setdefault((stem, kind), []).append(name)
+                if stem in stems and name == stem + kind:
+                    usual.append(name)
+                else:
+                    named.setdefault((stem, kind), []).append(name)
                 if stem not in stems:  # on Windows and macOS, a trainer finds it in any letter case
                     named.setdefault((f"/{stem.casefold()}", kind), []).append(name)
+        detailed = {name for name in usual if name.endswith(DETAILS)}
         for name in filter(_OF_VIDEO2DATASET.fullmatch, others if self.listing.all_shapes else ()):
-            named.setdefault((name.removesuffix(".json"), DETAILS), [name])
-        self._named[folder] = named
+            if (stem := name.removesuffix(".json")) + DETAILS not in detailed:
+                named.setdefault((stem, DETAILS), [name])
+        self._named[folder], self._usual[folder] = named, usual[::-1]
         if self.root is not None and others:
             self.others[folder] = others[::-1]
 

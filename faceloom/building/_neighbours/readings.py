@@ -2,31 +2,37 @@
 
 import hashlib
 import json
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
 from faceloom.building._neighbours.folders import Folders
+from faceloom.building._sources.tables import Flags, flags, take_rows
+from faceloom.curation.manifest._finding.names import escape
 from faceloom.host._counting import counting
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.memos import read_memo, write_memo
+from faceloom.shards._format.sources import hash_texts
 
 Question = tuple[Any, ...]
-"""The path of a file, then all else that the answer depends on."""
-_SCHEMA = pa.schema([("key", pa.binary(16)), ("answer", pa.large_string())])
+_KEY = pa.binary(16)
+_SCHEMA = pa.schema([("key", _KEY), ("answer", pa.large_string())])
 _READERS, _TASK_FILES = 16, 1024
+_ERROR = "!"
+"""Begins the text of an error, and no JSON."""
 
 
 class Readings:
-    """The answers of ``read``, which gets a :data:`Question` and returns JSON values, in the catalogue of ``dataset``.
+    """The answers of ``read``, which gets a question and returns JSON values, in the catalogue of ``dataset``.
 
     ``join`` connects to the build's cluster, if that is running. It then reads the files, if they are many.
     """
@@ -41,35 +47,43 @@ class Readings:
     ) -> None:
         self._dataset, self._name = dataset, f"beside-{name}"
         self._folders, self._read, self._join = folders, read, join
-        self._stored = self._current = _SCHEMA.empty_table()
-        self._paths: list[str] = []
+        self._current = _SCHEMA.empty_table()
+        self._stored_keys = self._current["key"]
 
-    def answer(self, questions: Sequence[Question]) -> list[Any]:
-        """An answer or an ``OSError`` for each. Errors are not remembered."""
-        if self._dataset is not None and (stored := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
-            self._stored = stored
-        keys = pa.array(map(self._make_key, questions), _SCHEMA.field("key").type)
-        answers = self._stored["answer"].take(pc.index_in(keys, self._stored["key"])).to_pylist()
-        new = [at for at, answer in enumerate(answers) if answer is None]
-        groups = [
-            [questions[at] for at in new[start : start + _TASK_FILES]] for start in range(0, len(new), _TASK_FILES)
-        ]
-        if len(groups) > 1 and self._join is not None:
+    def answer(self, questions: pa.Table) -> pa.ChunkedArray:
+        """A text for :func:`parse_answer` for each row, which has a file's path and all else that the answer depends on."""
+        stored = _SCHEMA.empty_table()
+        if self._dataset is not None and (memo := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
+            stored = memo
+        batches = questions.to_batches(_TASK_FILES)
+        keys = pa.chunked_array([pa.array(map(self._make_key, _list_rows(each)), _KEY) for each in batches], _KEY)
+        at = np.array(pc.index_in(keys, stored["key"]).fill_null(-1), np.int64)
+        unknown = np.flatnonzero(at < 0)
+        _, first, same = np.unique(hash_texts(*questions.columns)[unknown], return_index=True, return_inverse=True)
+        new = np.sort(unknown[first])
+        at[unknown] = len(stored) + np.searchsorted(new, unknown[first][same])
+        starts, questions = range(0, len(new), _TASK_FILES), questions.combine_chunks()
+        if len(starts) > 1 and self._join is not None:
             self._join()
-        read = chain.from_iterable(map_tasks(partial(_read_files, self._read, Path.cwd()), groups, None))
-        for at, answer in zip(new, counting(read, len(new), "file"), strict=True):
-            answers[at] = answer
-        self._current = pa.table([keys, [each if isinstance(each, str) else None for each in answers]], _SCHEMA)
-        self._paths = [question[0] for question in questions]
-        return [json.loads(each) if isinstance(each, str) else each for each in answers]
+        groups = (_list_rows(questions.take(new[start : start + _TASK_FILES])) for start in starts)
+        read = chain.from_iterable(map_tasks(partial(_read_files, self._read, Path.cwd()), groups, None, len(starts)))
+        texts = counting(read, len(new), "file")
+        answers = [pa.array(some, pa.large_string()) for some in iter(lambda: [*islice(texts, _TASK_FILES)], [])]
+        known = pa.table({"answer": pa.chunked_array([*stored["answer"].chunks, *answers], pa.large_string())})
+        self._current, self._stored_keys = pa.table([keys, take_rows(known, at)["answer"]], _SCHEMA), stored["key"]
+        return self._current["answer"]
 
-    def store(self, paths: Collection[str] | None = None) -> None:
-        """Keep the last answers about ``paths``, or all, if the dataset has a catalogue. The caller holds a lease."""
-        if self._dataset is None:
-            return
-        wanted = pa.array([paths is None or path in paths for path in self._paths], pa.bool_())
-        if not (table := self._current.filter(wanted).drop_null().combine_chunks()).equals(self._stored):
-            write_memo(self._dataset, self._name, table, {})
+    def store(self, wanted: Flags | bool = True) -> None:
+        """Keep the last answers that are ``wanted``, by flags, if the dataset has a catalogue. The caller holds a lease.
+
+        Errors are not kept.
+        """
+        table, self._current = self._current, _SCHEMA.empty_table()
+        counts = flags(pc.and_not(table["key"].is_valid(), pc.starts_with(table["answer"], _ERROR))) & wanted
+        keys = table["key"].filter(counts)
+        table = take_rows(table, np.flatnonzero(counts)[np.unique(pc.index_in(keys, keys))])
+        if self._dataset is not None and not table["key"].equals(self._stored_keys):
+            write_memo(self._dataset, self._name, table.combine_chunks(), {})
 
     def _make_key(self, question: Question) -> bytes | None:
         if (version := self._folders.survey.version(question[0])) is None:
@@ -77,15 +91,24 @@ class Readings:
         return hashlib.blake2b(ascii((faceloom.__version__, version, question)).encode(), digest_size=16).digest()
 
 
-def _read_files(read: Callable[..., Any], here: Path, questions: Sequence[Question]) -> list[str | OSError]:
+def parse_answer(text: str) -> Any:
+    """What ``read`` has returned, or its ``OSError``."""
+    return OSError(0, text[1:]) if text.startswith(_ERROR) else json.loads(text)
+
+
+def _list_rows(rows: pa.Table | pa.RecordBatch) -> list[Question]:
+    return list(zip(*rows.to_pydict().values(), strict=True))
+
+
+def _read_files(read: Callable[..., Any], here: Path, questions: Sequence[Question]) -> list[str]:
     """Relative paths start ``here``, in the driver's folder."""
 
-    def answer(question: Question) -> str | OSError:
+    def answer(question: Question) -> str:
         path, *more = question
         try:
             return json.dumps(read(path if "://" in path else str(here / path), *more))
         except OSError as error:
-            return error
+            return escape(f"{_ERROR}{error.strerror}")
 
     if not any("://" in question[0] for question in questions):
         return list(map(answer, questions))

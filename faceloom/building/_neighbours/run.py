@@ -4,14 +4,17 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.building._neighbours.captions import Source, give_captions, read_caption
+from faceloom.building._neighbours.captions import FILES, Source, give_captions, read_caption
 from faceloom.building._neighbours.downloads import add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
 from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.siblings import find_captions
 from faceloom.building._neighbours.unused import ADVICE, Unused
+from faceloom.building._sources.tables import take_rows
 from faceloom.curation.captions.store import Caption
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
@@ -20,11 +23,13 @@ from faceloom.host._plural import counted
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import is_photo
+from faceloom.shards._format.sources import hash_sources
 
 _OFF = "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
 _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
 _SECOND = "its video has another such file; keep one"
 _APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
+_ROWS = 8192
 
 
 class Neighbours:
@@ -50,13 +55,12 @@ class Neighbours:
         reads_details = config.downloads and not is_manifest
         self._details = Readings(dataset, "details", self._folders, read_details, join)
         self._texts = Readings(dataset, "captions", self._folders, read_caption, join)
-        self._detailed: dict[Source, str] = {}
+        self._detailed = np.empty(0, np.uint64)
         if reads_details:
-            add_details(manifest, self._folders, self._unused, self._details)
+            self._detailed = add_details(manifest, self._folders, self._unused, self._details)
         self._manifest = open_manifest(manifest).file if is_manifest else manifest
         if is_manifest:
-            self._folders.survey.open_archives_of(video for _, video in self._videos())
-        self._captions: dict[Source, str | None] = {}
+            self._folders.survey.open_archives_of(self._videos())
         self._notes: list[str] = []
         self.photo_captions: dict[Source, Caption | None] = {}
         """After :meth:`apply`: from the text file or the list; see :attr:`Captioned.of_photos`."""
@@ -65,31 +69,35 @@ class Neighbours:
             DETAILS: None if reads_details else _OF_MANIFEST if config.downloads else _OFF.format("beside.downloads"),
             SUBTITLES[0]: ADVICE[SUBTITLES[0]],
         }
-        apart = find_captions(self._folders, lambda: (video for _, video in self._videos()))
-        for source, video in self._videos():
+        apart = find_captions(self._folders, self._videos)
+        own = str(footage.absolute())
+
+        def find_caption(video: str) -> str | None:
+            """Also tells ``unused`` of all files beside the video."""
             found = {kind: self._folders.beside(video, kind) for kind in refused}
             for path in apart.get(video, ()):
                 if not listing.all_shapes and not found[CAPTION]:
                     self._unused.refuse(path, _APART)
                 elif path not in found[CAPTION]:
                     found[CAPTION].append(path)
-            found[CAPTION] = [path for path in found[CAPTION] if path != str(footage.absolute())]  # a list of clips
+            found[CAPTION] = [path for path in found[CAPTION] if path != own]  # a list of clips
             for kind, paths in found.items():
                 for number, path in enumerate(paths):
                     if reason := refused[kind] or (_SECOND if number else None):
                         self._unused.refuse(path, reason)
                     else:
                         self._unused.use(path)
-            if video.rpartition("/")[0] not in self._folders.unlisted:  # its caption would look deleted
-                self._captions[source] = next(iter(found[CAPTION]), None)
-            if reads_details and found[DETAILS]:
-                self._detailed[source] = found[DETAILS][0]
+            return next(iter(found[CAPTION]), None)
+
+        self._captions = self._list_captions(find_caption)
 
     def plan_lines(self) -> Iterator[str]:
         """What can be said before any caption is read."""
-        if photos := sum(is_photo(key) for _, key in self._captions):
+        are_photos = np.asarray(self._captions["photo"], bool)
+        if photos := are_photos.sum():
             yield f"photos: {photos:,} of the clips; they give only stills, and no forecast counts them"
-        kinds = Counter("photo" if is_photo(key) else "video" for (_, key), path in self._captions.items() if path)
+        captioned = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
+        kinds = Counter("photo" if each else "video" for each in captioned)
         for kind, count in kinds.items() if self._config.captions else ():
             yield f"captions: {counted(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file"
         yield from self.lines()
@@ -97,7 +105,7 @@ class Neighbours:
     def apply(self, dataset: Path) -> None:
         """Give the complete ``dataset`` the captions as they are now, and what listing has learnt."""
         self._folders.survey.answers.store()
-        if self._detailed:
+        if len(self._detailed):
             self._store_details(dataset)
         if not self._config.captions:
             return
@@ -114,9 +122,7 @@ class Neighbours:
 
     def add_captions(self, dataset: Path) -> None:
         """Give the captions that are found, and remove none: a build may have searched more folders."""
-        give_captions(
-            dataset, {source: path for source, path in self._captions.items() if path}, self._unused, self._texts
-        )
+        give_captions(dataset, self._captions.drop_null(), self._unused, self._texts)
 
     def lines(self) -> Iterator[str]:
         """What was used, and what was not."""
@@ -125,16 +131,28 @@ class Neighbours:
             yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
         yield from self._unused.lines(self._manifest)
 
-    def _videos(self) -> Iterator[tuple[Source, str]]:
-        """The source and the path of each clip."""
+    def _batches(self, columns: list[str]) -> Iterator[pa.RecordBatch]:
         with pq.ParquetFile(self._manifest) as file:
-            for batch in file.iter_batches(columns=["dataset", "source_key", "path"]):
-                for row in batch.to_pylist():
-                    yield (row["dataset"], row["source_key"]), row["path"]
+            yield from file.iter_batches(_ROWS, columns=columns)
+
+    def _videos(self) -> Iterator[str]:
+        """The path of each clip."""
+        return (video for batch in self._batches(["path"]) for video in batch["path"].to_pylist())
+
+    def _list_captions(self, find: Callable[[str], str | None]) -> pa.Table:
+        """The :data:`FILES`. Of the clips of a source, the last counts."""
+        tables = []
+        for batch in self._batches(["dataset", "source_key", "path"]):
+            videos, keys = batch["path"].to_pylist(), batch["source_key"].to_pylist()
+            files = pa.table([hash_sources(batch), [*map(find, videos)], [*map(is_photo, keys)]], FILES)
+            # In a folder that cannot be listed, a caption would look deleted.
+            tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
+        files = pa.concat_tables(tables)
+        from_end = np.unique(np.asarray(files["source"])[::-1], return_index=True)[1]
+        return take_rows(files, np.sort(len(files) - 1 - from_end)).combine_chunks()
 
     def _store_details(self, dataset: Path) -> None:
         """Remember nothing of a video that was taken down."""
         with writing(dataset, "build", "build"):
-            rows = ClipTable(dataset).read(["dataset", "source_key"])
-            sources = zip(rows["dataset"].to_pylist(), rows["source_key"].to_pylist(), strict=True)
-            self._details.store({self._detailed.get(source, "") for source in sources})
+            sources = [np.unique(hash_sources(rows)) for rows in ClipTable(dataset).batches(["dataset", "source_key"])]
+            self._details.store(np.isin(self._detailed, np.concatenate([self._detailed[:0], *sources])))

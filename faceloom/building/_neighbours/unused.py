@@ -1,10 +1,13 @@
 """The files of the footage that a build has not used: a line for each kind, with what to do."""
 
 import re
+from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import compress
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
@@ -47,12 +50,13 @@ class Unused:
 
     def __init__(self, folders: Folders) -> None:
         self._folders = folders
-        self._used: set[str] = set()
+        self._used = array("q")
+        """The hashes of the paths, which take a twentieth of their memory."""
         self._refused: dict[str, str] = {}
 
     def use(self, path: str) -> None:
         """Do not name the file, unless it is refused."""
-        self._used.add(path)
+        self._used.append(hash(path))
 
     def refuse(self, path: str, reason: str) -> None:
         """Name the file. ``reason`` has the cause and the fix, and is one of a few texts."""
@@ -60,7 +64,8 @@ class Unused:
 
     def lines(self, manifest: Path) -> Iterator[str]:
         """The list. A file counts as used if any column of the local ``manifest`` names it."""
-        left = dict.fromkeys(path for path in self._files() if path not in self._used and path not in self._refused)
+        is_left = ~np.isin(np.fromiter(map(hash, self._files()), np.int64), self._used)
+        left = dict.fromkeys(path for path in compress(self._files(), is_left) if path not in self._refused)
         for text in _texts(manifest) if left else ():
             left.pop(text, None)
             left.pop(f"{self._folders.root}/{text}", None)

@@ -25,7 +25,6 @@ from faceloom.shards._amending.writing import amend
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.sources import hash_sources
 from faceloom.shards._format.storage import resolve
 from faceloom.shards.dataset import DatasetRecord
 
@@ -40,8 +39,8 @@ class Relisting:
 
     def __init__(self, request: Request, plan: CurationPlan, seen: pa.Table) -> None:
         self._request, self._record, self.seen = request, plan.record, seen
-        batches = [batch.select(CLIPS.names) for _, batch in plan.manifest._rows(plan.limit, CLIPS.names)]
-        listed, by_list = pa.Table.from_batches(batches).cast(CLIPS).combine_chunks(), is_list(request.footage)
+        by_list = is_list(request.footage)
+        listed = _read_listed(plan, with_paths=by_list)
         absent = [pa.table(rows).select(CLIPS.names).cast(CLIPS) for rows in current_survey().absent]
         retired = seen.filter(pc.field("missing") & (pc.field("list") == _NO_LIST))["source"]
         found = compare_rows(
@@ -52,9 +51,14 @@ class Relisting:
         self._is_out, self._stays = self._was_out & ~is_listed, np.zeros(len(is_listed), bool)
         is_whole = plan._listed.count(request.limit) == plan._listed.clips
         if by_list and is_whole and request.footage.absolute() != request.manifest.absolute():
-            self._follow_list(listed, is_listed, found.revised)
+            self._follow_list(listed, pa.array(hash_listed(plan.manifest)), is_listed, found.revised)
         if request.restore:
             find_restored(plan.out, plan.record, request.restore)  # refuses a wrong key
+        # This object lasts through the curation, so it keeps only the clips that differ.
+        relabelled = pa.array([clip for own in self._labels.values() for clip in own], pa.string())
+        differs = self._was_out | self._is_out | self._stays | among(self._clips["clip_id"], relabelled)
+        self._clips = self._clips.filter(differs)
+        self._was_out, self._is_out, self._stays = self._was_out[differs], self._is_out[differs], self._stays[differs]
 
     def count(self) -> dict[str, int]:
         """The numbers of clips, for ``--plan``."""
@@ -101,7 +105,7 @@ class Relisting:
                 find_restored(root, DatasetRecord.load(root), keys),
             )
 
-    def _follow_list(self, listed: pa.Table, is_listed: Flags, revised: pa.Array) -> None:
+    def _follow_list(self, listed: pa.Table, present: pa.Array, is_listed: Flags, revised: pa.Array) -> None:
         footage, clips, sources = self._request.footage, self._clips, self.seen["source"]
         name = hash_version(str(resolve(footage)))
         last = look_up(self.seen, clips["source"])
@@ -111,7 +115,6 @@ class Relisting:
         paths = pc.coalesce(last["path"], clips["path"])
         # The row of a missing file is not removed when other footage gets its name.
         follows = is_own & is_same & ~(flags(last["missing"]) & among(paths, listed["path"]))
-        present = pa.array(hash_sources(listed))
         # A duplicate was rejected for the sake of its original, whose samples it needs.
         is_needed = among(clips["source"], hash_originals(clips.filter(is_listed))) & ~among(clips["source"], present)
         goes = follows & ~is_listed & ~is_needed
@@ -133,3 +136,12 @@ class Relisting:
                     self._clips["source"], pa.array(hash_listed(open_manifest(self._request.manifest)))
                 )
         return np.zeros(len(unknown), bool)
+
+
+def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
+    """The pieces, as far as they are compared: none for a new dataset, and paths only for a list."""
+    tables, is_new = [CLIPS.empty_table()], plan._before is None and not plan.done
+    for _, batch in () if is_new else plan.manifest._rows(plan.limit, CLIPS.names):
+        rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
+        tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))
+    return pa.concat_tables(tables)

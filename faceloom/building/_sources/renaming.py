@@ -15,9 +15,12 @@ from faceloom.building._sources.tables import (
     Flags,
     among,
     flags,
+    follow_paths,
     hash_originals,
+    keep_rows,
     look_up,
     parse_sizes,
+    take_rows,
 )
 from faceloom.curation._pipeline.aliases import find_aliases
 from faceloom.curation._pipeline.contents import Contents
@@ -38,7 +41,7 @@ _EVIDENCE = (
 def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Contents) -> pa.Table:
     """``listed`` with the names and hashes that its sources have in ``judged``. ``seen`` is that dataset's last listing."""
     last = look_up(seen, judged["source"])
-    judged = with_columns(judged, path=pc.coalesce(last["path"], judged["path"]), stamp=last["stamp"])
+    judged = with_columns(judged, path=follow_paths(judged, last), stamp=last["stamp"])
     # What was taken down from a source stays out by its name, also of another download.
     is_free = flags(judged["checksum"].is_valid()) & ~flags(judged["failed"]) & flags(last["taken_down"].is_null())
     judged = with_columns(judged, missing=flags(last["missing"]), free=is_free)
@@ -49,26 +52,25 @@ def recognise(listed: pa.Table, judged: pa.Table, seen: pa.Table, contents: Cont
         listed = with_columns(listed, dataset=pc.coalesce(old, listed["dataset"]))
         listed = with_columns(listed, source=hash_sources(listed))
         found = _match(listed, judged, contents)
-    known = judged.select([*NAMES, "source"]).take(pa.array(found, mask=found < 0))
-    listed = with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
+    known = take_rows(judged.select([*NAMES, "source"]), found)
+    if flags(pc.not_equal(known["source"], listed["source"])).any():
+        listed = with_columns(listed, **{name: pc.coalesce(known[name], listed[name]) for name in known.column_names})
     return _number_namesakes(listed, found < 0, judged, seen)
 
 
 def _match(listed: pa.Table, judged: pa.Table, contents: Contents) -> NDArray[np.int64]:
     """The row of ``judged`` for each row of ``listed``, or -1. No row is used twice. Content counts before names."""
-    by_name = pc.index_in(listed["source"], judged["source"])
-    named, is_whole = judged.take(by_name), flags(listed["whole"])
+    by_name = np.asarray(pc.index_in(listed["source"], judged["source"]).fill_null(-1), np.int64)
+    named, is_whole = take_rows(judged.select(["path", "stamp"]), by_name), flags(listed["whole"])
     is_same = flags(pc.and_(pc.equal(listed["path"], named["path"]), pc.equal(listed["stamp"], named["stamp"])))
     # A list of clips may give one file many names, each for another span.
-    found = np.where(
-        is_same | ~is_whole | flags(listed["path"].is_null()), np.asarray(by_name.fill_null(-1), np.int64), -1
-    )
+    found = np.where(is_same | ~is_whole | flags(listed["path"].is_null()), by_name, -1)
     for columns in _EVIDENCE:
         new = np.flatnonzero((found < 0) & (is_whole | ("source_key" in columns)))
         old = np.flatnonzero(~np.isin(np.arange(len(judged)), found))
         if not len(new) or not len(old):
             continue
-        ours, theirs = listed.take(new), judged.take(old)
+        ours, theirs = keep_rows(listed, new), keep_rows(judged, old)
         if columns[0] == "checksum":
             theirs = with_columns(theirs, checksum=strip_audio(theirs["checksum"]))
             ours = with_columns(ours, checksum=_read_if_alike(ours, theirs["checksum"], contents))
@@ -143,7 +145,7 @@ def _pair(ours: pa.Table, theirs: pa.Table, *, unique: bool) -> tuple[NDArray[np
 def _find_renamed_datasets(listed: pa.Table, judged: pa.Table, found: NDArray[np.int64]) -> dict[str, str]:
     """Old names by new ones. Half of the keys that both have must be the same files: two folders may share an intro."""
     is_new = ~among(listed["dataset"], judged["dataset"]) & (found >= 0)
-    ours, theirs = listed.select(NAMES).filter(is_new), judged.select(NAMES).take(found[is_new])
+    ours, theirs = listed.select(NAMES).filter(is_new), take_rows(judged.select(NAMES), found[is_new])
     same_key = pc.equal(ours["source_key"], theirs["source_key"])
     votes = Counter(zip(*(table["dataset"].filter(same_key).to_pylist() for table in (ours, theirs)), strict=True))
     renamed, taken = dict[str, str](), set(listed["dataset"].unique().to_pylist())

@@ -19,6 +19,8 @@ from faceloom.building._sources.tables import (
     Flags,
     among,
     flags,
+    follow_paths,
+    keep_rows,
     list_sources,
     look_up,
     read_judged,
@@ -84,7 +86,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
 
     asked = with_columns(listed, revision=numbers, stamp=null_unless(counts, listed["stamp"]))
     changed, unread = find_changed(dataset, asked, was, last, contents)
-    _refuse_namesakes(request, listed["path"], pc.coalesce(last["path"], was["path"]), changed, counts)
+    _refuse_namesakes(request, listed["path"], follow_paths(was, last), changed, counts)
     barred = _find_barred(KeptOut.of(receipts), manifest, with_columns(was, source=listed["source"]), changed)
     barred |= changed & flags(last["taken_down"].is_valid())
     changed &= ~barred
@@ -100,7 +102,7 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     is_settled = counts & ~unread & ~barred & ~(is_missing & flags(last["source"].is_valid()))
     now = _describe(with_columns(listed, revision=numbers), was, last, is_settled)
     seen = _merge(now.filter(counts | is_judged), seen)
-    missing = _find_missing(judged, seen, listed.filter(~is_missing))
+    missing = _find_missing(judged, seen, keep_rows(listed, np.flatnonzero(~is_missing)))
     seen = _note_unread_photos(request, _mark_missing(seen, missing))
     again = "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY"
     lines += tell(listed.filter(changed & is_judged), again)
@@ -161,7 +163,7 @@ def _rename(
         manifest, listed = open_manifest(path), listed.filter(~returned)
         listed = with_columns(listed, row=pc.index_in(listed["source"], pa.array(hash_listed(manifest))))
     judged, seen = (look_up(table, listed["source"]) for table in known[-1])
-    if moved := int(flags(pc.not_equal(listed["path"], pc.coalesce(seen["path"], judged["path"]))).sum()):
+    if moved := int(flags(pc.not_equal(listed["path"], follow_paths(judged, seen))).sum()):
         lines.append(f"recognised {counted(moved, 'moved or renamed video', grouped=True)}")
     is_namesake = flags(listed["namesake"]) & flags(seen["source"].is_null())
     lines += tell(listed.filter(is_namesake), "a new source, because its name stood for other footage before")
@@ -219,8 +221,9 @@ def _find_missing(judged: pa.Table, seen: pa.Table, present: pa.Table) -> pa.Tab
     """The judged sources whose files are gone, or are other sources now. A source that is merely not listed is not."""
     others = judged.filter(~among(judged["source"], present["source"]))
     last = look_up(seen, others["source"])
-    paths = pc.coalesce(last["path"], others["path"])
+    paths = follow_paths(others, last)
     # A list may give one file several names.
+    present = present.filter(among(present["path"], paths))
     heirs = look_up(judged, present["source"].take(pc.index_in(paths, present["path"])))
     is_taken = flags(pc.not_equal(strip_audio(heirs["checksum"]), strip_audio(others["checksum"])))
     return others.filter((stamp_paths(paths)["size"] == MISSING) | flags(last["missing"]) | is_taken)
@@ -249,7 +252,9 @@ def _tell_unsearched(receipts: list[Receipt], again: pa.Table) -> Iterator[str]:
 
 def _lists_more(request: Request, listed: pa.Table, judged: pa.Table) -> bool:
     """Whether the footage is a list of other clips from the dataset's folders."""
-    ours, theirs = (pc.replace_substring_regex(each["path"], "[^/]+$", "") for each in (listed, judged))
+    if not len(judged):
+        return False
+    ours, theirs = (pc.replace_substring_regex(each["path"], "[^/]+$", "").unique() for each in (listed, judged))
     return bool(among(ours, theirs).any()) and is_list(request.footage)
 
 

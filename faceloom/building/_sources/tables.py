@@ -1,6 +1,7 @@
 """The sources of a manifest and of a dataset, as tables with one row for each."""
 
 from collections.abc import Sequence
+from itertools import islice, pairwise
 from pathlib import Path
 
 import numpy as np
@@ -23,6 +24,7 @@ Flags = NDArray[np.bool_]
 NAMES = ["dataset", "source_key"]
 _OF_SOURCE = [*NAMES, *PATHS, "duplicate_of"]
 _STAMPED_ROWS = 65_536
+_RUN_ROWS, _JOINED_BLOCKS = 1024, 128
 
 
 def list_sources(manifest: Manifest) -> pa.Table:
@@ -34,14 +36,16 @@ def list_sources(manifest: Manifest) -> pa.Table:
     clips = pa.Table.from_batches(batch for _, batch in manifest._rows(None, [*NAMES, *PATHS, "t0_s", "t1_s"]))
     sources = hash_sources(clips)
     first = np.sort(np.unique(sources, return_index=True)[1])
-    rows = with_columns(clips.take(first), source=sources[first], row=first)
+    rows = with_columns(keep_rows(clips, first), source=sources[first], row=first)
     for name in PATHS if len(rows) < len(clips) else ():
         differs = flags(pc.not_equal(clips[name], look_up(rows.select(["source", name]), pa.array(sources))[name]))
         rows = with_columns(rows, **{name: null_where(np.isin(sources[first], sources[differs]), rows[name])})
     videos, audio = stamp_paths(rows["path"]), stamp_paths(rows["audio_path"])
-    names, keys = (pc.replace_substring_regex(rows[name], "(?s)^.*/", "") for name in ("path", "source_key"))
-    whole = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())) | flags(pc.equal(names, keys))
-    stamps = hash_texts(names, pa.array(videos["version"]), pa.array(audio["version"]))
+    whole, stamps = flags(pc.and_(pc.equal(rows["t0_s"], 0), rows["t1_s"].is_null())), np.empty(len(rows), np.uint64)
+    for some in (slice(at, at + _STAMPED_ROWS) for at in range(0, len(rows), _STAMPED_ROWS)):
+        names, keys = (pc.replace_substring_regex(rows[name][some], "(?s)^.*/", "") for name in ("path", "source_key"))
+        whole[some] |= flags(pc.equal(names, keys))
+        stamps[some] = hash_texts(names, pa.array(videos["version"][some]), pa.array(audio["version"][some]))
     return with_columns(rows, whole=whole, size=videos["size"], stamp=pa.array(stamps, mask=videos["version"] == 0))
 
 
@@ -72,8 +76,8 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
             "source": rows["source"],
             "row": np.arange(len(rows)),
             "checksum": checksums,
-            "video": strip_audio(checksums),
-            "path": pc.index_in(rows["path"], rows["path"]),
+            "video": pa.array(hash_texts(strip_audio(checksums)), mask=flags(checksums.is_null())),
+            "path": hash_texts(rows["path"]),
             "failed": has_failed,
             "defect": are_defects(rows["error"]),
             "changing": flags(pc.equal(rows["error"], "SourceChangedError")),
@@ -83,7 +87,7 @@ def read_judged(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     counts += [("defect", "any"), ("changing", "any")]
     each = marks.group_by("source", use_threads=False).aggregate([("row", "min"), ("checksum", "max"), *counts])
     each = each.sort_by("row_min")
-    first = rows.select([*_OF_SOURCE, "part"]).take(each["row_min"])
+    first = keep_rows(rows.select([*_OF_SOURCE, "part"]), np.asarray(each["row_min"]))
     originals = pc.index_in(hash_originals(first), each["source"])
     numbers = pa.array(Numbers(revisions).of_sources(np.asarray(each["source"])))
     orphaned = flags(pc.greater(numbers.take(originals), numbers))
@@ -104,10 +108,10 @@ def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
     """The rows of clips, and of errors. A source that still waits to be decided again has only its names and paths."""
     of_verdict = ["clip_id", "duplicate_of", "outcome", "error", "file_checksum"]
     columns = [*NAMES, *PATHS, *of_verdict]
-    blocks = [
-        rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid()))
-        for rows in read_rows(dataset, (), columns)
-    ]
+    stored, blocks = read_rows(dataset, (), columns), []
+    while some := list(islice(stored, _JOINED_BLOCKS)):
+        rows = pa.concat_tables(some)
+        blocks.append(rows.filter(pc.or_(rows["of_clip"].is_null(), rows["error"].is_valid())).combine_chunks())
     rows = pa.concat_tables(blocks or [pa.schema(dict.fromkeys([*columns, "part"], pa.string())).empty_table()])
     rows = with_columns(rows, source=hash_sources(rows))
     if not (is_replaced := among(rows["clip_id"], list_replaced(revisions))).any():
@@ -131,7 +135,31 @@ def parse_sizes(checksums: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def look_up(table: pa.Table, sources: pa.ChunkedArray | pa.Array) -> pa.Table:
     """The row of ``table`` for each of ``sources``; nulls where it has none."""
-    return table.take(pc.index_in(sources, table["source"]))
+    return take_rows(table, np.asarray(pc.index_in(sources, table["source"]).fill_null(-1)))
+
+
+def follow_paths(judged: pa.Table, seen: pa.Table) -> pa.ChunkedArray:
+    """Where each source was last. The tables have the same sources in each row."""
+    return judged["path"] if seen["path"].null_count == len(seen) else pc.coalesce(seen["path"], judged["path"])
+
+
+def take_rows(table: pa.Table, rows: NDArray[np.integer]) -> pa.Table:
+    """These ``rows``; nulls for -1. Long runs share the memory of ``table``: footage is mostly listed as it was judged."""
+    starts = np.flatnonzero(np.diff(rows) != (rows[:-1] >= 0)) + 1
+    if (len(starts) + 1) * _RUN_ROWS > len(rows):
+        return (table if len(rows) else table[:0]).take(pa.array(rows, mask=rows < 0))
+    nulls = pa.table([pa.nulls(int((rows < 0).sum()), field.type) for field in table.schema], table.schema)
+    runs = pairwise([0, *starts, len(rows)])
+    return pa.concat_tables(
+        nulls[: stop - at] if rows[at] < 0 else table.slice(rows[at], stop - at) for at, stop in runs
+    )
+
+
+def keep_rows(table: pa.Table, rows: NDArray[np.integer]) -> pa.Table:
+    """These ascending ``rows``. Arrow's ``take`` would first copy each column into one piece."""
+    wanted = np.zeros(len(table), bool)
+    wanted[rows] = True
+    return table if wanted.all() else table.filter(wanted)
 
 
 def among(values: pa.ChunkedArray | pa.Array, others: pa.ChunkedArray | pa.Array) -> Flags:

@@ -20,6 +20,7 @@ from faceloom.curation.manifest._survey import surveying
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST, RAVDESS
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
+from faceloom.shards._format.sources import hash_sources
 from faceloom.storage.location import location
 from tests.s3 import BUCKET, error
 from tests.videos import add_video
@@ -93,7 +94,10 @@ class Listed:
             self.stamps = dict(zip(self.rows, read_stamps(self.column("path").values()).tolist(), strict=True))
             survey.answers.store()
         self.told = "\n".join([*lines, *neighbours.lines()])
-        self.captions = {key: location(path).read_text() for (_, key), path in neighbours._captions.items() if path}
+        files = dict(zip(*neighbours._captions.select(["source", "path"]).to_pydict().values(), strict=True))
+        rows = pq.read_table(manifest)
+        paths = zip(rows["source_key"].to_pylist(), map(files.get, hash_sources(rows).tolist()), strict=True)
+        self.captions = {key: location(path).read_text() for key, path in paths if path}
 
     def column(self, name):
         return {key: row[name] for key, row in self.rows.items() if row[name]}
