@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.footage._length import local_length_s
-from faceloom.curation.footage._remote_length import NoRanges, remote_length_s
+from faceloom.curation.footage._remote_length import NoRanges, Unreached, remote_length_s
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
@@ -30,6 +30,7 @@ from faceloom.shards.dataset import _LENGTHS_NAME
 from faceloom.storage._archives.index import read_index
 from faceloom.storage._archives.names import split_member
 from faceloom.storage._archives.shelf import Shelf, make_shelf
+from faceloom.storage._runs import find_run
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
@@ -103,9 +104,8 @@ class LengthReader:
         local = [path for path, where in places.items() if not is_remote(where)]
         found = dict(zip(local, self._of_files([str(places[path].absolute()) for path in local]), strict=True))
         shelf = self._prepare_archives({inside[0] for path in remote if (inside := split_member(path))})
-        asked = [(_make_absolute(path), shelf) for path in remote]
-        answers = self._remote.map(asked, self._count_readers(len(remote), _REMOTE_FILES), self._deadline_s)
-        for path, answer in zip(remote, list(answers), strict=True):
+        answers, doubted = self._of_remote(remote, shelf)
+        for path, answer in (answers | self._of_remote(doubted, shelf)[0]).items():
             found[path] = self._of_copy(places[path]) if isinstance(answer, NoRanges) else answer
         return [
             math.nan
@@ -132,6 +132,27 @@ class LengthReader:
         if self._processes > 1 and self._storage.kept_mib and any(map(_is_url, archives)):
             return make_shelf(self._storage.scratch, self._storage.kept_mib)
         return None
+
+    def _of_remote(
+        self, paths: Sequence[str], shelf: Shelf | None
+    ) -> tuple[dict[str, float | NoRanges | None], list[str]]:
+        """The answers, and the paths whose reader may have failed or timed out in an outage, which is over by now."""
+        asked, began_s = [(_make_absolute(path), shelf) for path in paths], time.monotonic()
+        answers: Any = self._remote.map(asked, self._count_readers(len(paths), _REMOTE_FILES), self._deadline_s)
+        found, doubted = {}, []
+        with closing(answers):
+            for path, answer in zip(paths, answers, strict=True):
+                found[path] = answer
+                is_late = answer is None and time.monotonic() - began_s >= self._deadline_s
+                if (is_late or isinstance(answer, Unreached)) and find_run():
+                    self._wait_for(inside[0] if (inside := split_member(path)) else path)
+                    doubted.append(path)
+        return found, doubted
+
+    def _wait_for(self, url: str) -> None:
+        """Unlike its readers, this process is part of a run. In an outage, its request waits or raises ``OutageError``."""
+        with suppress(OSError, ValueError), attempts(self._storage.model_copy(update={"tries": 1})) as transfers:
+            transfers.run(f"reading {url}", location(url).stat)
 
     def _of_files(self, paths: Sequence[str]) -> list[float | None]:
         return list(self._local.map(paths, self._count_readers(len(paths), _LOCAL_FILES), self._deadline_s))

@@ -84,7 +84,7 @@ def compare_rows(
             )
         now = known.take(at).cast(CLIPS)
         tables.append(with_columns(rows.select(_OF_CLIP), listed=now["clip_id"].is_valid()))
-        lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows[:0])
+        lost.append(rows.filter(now["clip_id"].is_null()) if erases else rows.schema.empty_table())
         is_doubted = pc.and_(rows["person_id"].is_valid(), now["person_id"].is_null())
         differs = pc.or_(is_doubted, pc.not_equal(_join_labels(rows), _join_labels(now)))
         differs = pc.and_(differs, now["clip_id"].is_valid())

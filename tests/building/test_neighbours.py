@@ -363,6 +363,19 @@ def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
     assert [word for word in ("a lad", "CC0", "a boy", "secret") if word in stored] == ["a lad", "CC0"]
 
 
+def test_captions_are_given_to_groups_of_blocks_and_a_copy_in_another_group_gives_its_own(here, monkeypatch):
+    for name in ("VOLUME_BLOCKS", "_LEAST_VOLUMES"):
+        monkeypatch.setattr(f"faceloom.building._neighbours.captions.{name}", 1)
+    here.write({"a.JPG": "same", "b.JPG": "b", "b.txt": "a boy", "c.JPG": "same", "c.txt": "a man", "d.JPG": "d"})
+    list_footage(here.folder, here.manifest, photos=True)
+    rules = ["photo", "photo", "duplicate", "photo"]
+    blocks = [[Decision(clip, Rejected(rule, 1, 0))] for clip, rule in zip(here.clips, rules, strict=True)]
+    write_whole_dataset(here.dataset, blocks)
+    (neighbours := Neighbours(here.folder, here.manifest, NEW, is_manifest=False)).apply(here.dataset)
+    found = {key: caption and caption.text for (_, key), caption in neighbours.photo_captions.items()}
+    assert found == {"a.JPG": "a man", "b.JPG": "a boy", "d.JPG": None}
+
+
 def test_the_chapters_of_a_download_have_its_licence_and_address(here):
     here.videos(
         "Talk - 001 Intro [abcdefghijk].mp4", "Talk - 002 Q - 100 [x] [abcdefghijk].mp4", "Talk - 003 End [z].mp4"

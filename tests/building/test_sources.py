@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import av
 import numpy as np
+import pyarrow as pa
 import pytest
 from PIL import Image
 from rich.console import Console
@@ -18,6 +19,7 @@ from rich.console import Console
 from faceloom.building import _setup
 from faceloom.building._curating import curate
 from faceloom.building._request import Request
+from faceloom.building._sources.tables import take_rows
 from faceloom.curation import run as running
 from faceloom.curation._lengths import LengthReader
 from faceloom.curation._pipeline import contents
@@ -503,3 +505,12 @@ def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run)
     assert "may mean" in run("takedown", studio.out, "--source", "new.mp4", "--reason", "asked")[2]
     take_down(studio, run, "a/new.mp4")
     assert (studio.build(), studio.rows()) == ([], ["b.mp4", "c.mp4"])
+
+
+def test_long_runs_of_rows_are_looked_up_without_a_copy():
+    table = pa.concat_tables([pa.table({"path": [f"{part}/{row:0100}" for row in range(4000)]}) for part in range(3)])
+    rows = np.array([-1, -1, *range(5000), 4999, -1, *range(6000, 12_000), 0, -1])
+    before = pa.total_allocated_bytes()
+    found = take_rows(table, rows)
+    assert pa.total_allocated_bytes() - before < table.nbytes / 10
+    assert found.equals(table.take(pa.array(rows, mask=rows < 0)))

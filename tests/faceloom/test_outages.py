@@ -194,6 +194,14 @@ def test_an_outage_leaves_no_length_unknown(s3, root, tmp_path):
         assert reader.lengths([Clip("", "", str(root / "a.mp4"))]) == [local_length_s(str(video), 60)]
 
 
+def test_a_reader_of_lengths_that_has_timed_out_in_an_outage_is_asked_again(s3, root):
+    write_bytes(root / "a.mp4", b"video")
+    reader = LengthReader(StorageConfig(tries=1), 60, 0)
+    reader._remote.map = lambda asked, *_: (None if s3.faults else 7.0 for _ in asked)
+    with running(root), outage(s3, EXPIRED):
+        assert reader.lengths([Clip("", "", str(root / "a.mp4"))]) == [7.0]
+
+
 def take_over(s3, has_ended):
     client = s3.client()
     client.put_object(Bucket=BUCKET, Key="set/driver.json", Body=OTHER)

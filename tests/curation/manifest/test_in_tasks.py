@@ -1,19 +1,24 @@
 """Large folders and archives are listed in tasks, with the result of a plain listing."""
 
+import math
 import pickle
 import random
 import tarfile
 from io import BytesIO
 from threading import Thread, current_thread, main_thread
 from types import SimpleNamespace
+from unittest.mock import Mock
 
+import numpy as np
 import pytest
 from s3fs import S3FileSystem
 
 from bench.fuzz_parsers import pack_tar
+from faceloom.curation import _lengths
 from faceloom.curation.manifest import _survey
 from faceloom.curation.manifest._finding import answers, key_ranges
 from faceloom.curation.manifest._survey import Survey
+from faceloom.curation.manifest.clips import Clip
 from faceloom.storage import transfers
 from faceloom.storage._archives import parts, scouting
 from faceloom.storage._archives.index import read_index
@@ -158,3 +163,13 @@ def test_the_headers_of_a_long_tar_are_fetched_side_by_side(kind, cluster, tmp_p
     assert (bool(index.problem), bool(cluster.rounds)) == (kind in ("damaged", "cut off"), kind == "plain")
     assert len(serial) < 60 < len(ahead)
     assert sum(ahead) < len(data) / 2
+
+
+def test_a_cluster_without_cpus_reads_very_many_lengths_and_the_driver_only_what_it_cannot_reach(monkeypatch):
+    for name, value in {"_CLUSTER_CLIPS": 3, "_WAKING_CLIPS": 3, "is_connected": lambda: True}.items():
+        monkeypatch.setattr(_lengths, name, value)
+    of_task = Mock(lengths=lambda _: [2.0, math.nan, math.nan])
+    reader = Mock(lengths=lambda failed: [7.0] * len(failed), make_single=lambda: of_task)
+    clips = (Clip("", "", path) for path in ("s3://a/good", "s3://a/broken", "s3://b/good"))
+    table = _lengths.read_lengths(clips, np.arange(3), reader, _lengths.Reading(join=lambda: 0))
+    np.testing.assert_equal(table["seconds"], [2.0, math.nan, 7.0])
