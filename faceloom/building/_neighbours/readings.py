@@ -24,6 +24,7 @@ from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._format.sources import hash_texts
 
 Question = tuple[Any, ...]
+"""The path of a file, then all else that the answer depends on."""
 _KEY = pa.binary(16)
 _SCHEMA = pa.schema([("key", _KEY), ("answer", pa.large_string())])
 _READERS, _TASK_FILES = 16, 1024
@@ -51,7 +52,7 @@ class Readings:
         self._stored_keys = self._current["key"]
 
     def answer(self, questions: pa.Table) -> pa.ChunkedArray:
-        """A text for :func:`parse_answer` for each row, which has a file's path and all else that the answer depends on."""
+        """A text for :func:`parse_answer` for each row, which is a :data:`Question`."""
         stored = _SCHEMA.empty_table()
         if self._dataset is not None and (memo := read_memo(self._dataset, self._name)[0]).schema == _SCHEMA:
             stored = memo
