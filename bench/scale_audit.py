@@ -2,7 +2,7 @@
 
     python -m bench.scale_audit [--blocks 10000] [--samples 5000000] [--keep FOLDER] [--only explain|review]
 
-The build is synthetic and seeded, and takes 4 GB. Its blocks repeat one ledger fragment with other ids and sources, and
+The build is synthetic and seeded, and takes 3 GB. Its blocks repeat one ledger fragment with other ids and sources, and
 with other values in each statistic by which the review sorts. It has a person for 300 samples, a caption for each sample,
 a worse copy in each block, a thousand drops, a dropped person, and an export that has refused one clip in a hundred.
 It has no videos. Faceloom's own code writes the catalogue, as at the end of a build. `--keep` leaves it for the next run.
@@ -31,11 +31,11 @@ import psutil
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from faceloom.building._overview.doubt import statistics_of
-from faceloom.building._overview.run import update_overview
 from werkzeug.utils import send_file
 
 from bench.ledgers import _renamed, _with_renamed_samples
+from faceloom.building._overview.doubt import statistics_of
+from faceloom.building._overview.run import update_overview
 from faceloom.curation.config import recorded_config
 from faceloom.curation.exports import outcomes
 from faceloom.curation.exports.plan import RECORD, ExportRecord

@@ -21,7 +21,7 @@ class Clips:
     def __init__(self, overview: Overview, default: str) -> None:
         self.overview, table = overview, overview.table
         self.config, self.replaced = recorded_config(table.record.config), table.sources.replaced
-        stored = overview.read_samples().combine_chunks()
+        stored = overview.read_samples()
         ranking = overview.read_ranking(lambda: stored)
         self._rows, self.order = ranking["row"], np.asarray(ranking["order"], np.intp)
         self.samples = self.select(stored)

@@ -30,7 +30,7 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
     if count < len(samples):
         shown = np.asarray(pc.is_in(samples["clip_id"], pa.chunked_array(ids, pa.string())))
         places = places.filter(shown)
-    rows = {"row": np.flatnonzero(shown), "order": sort_rows(places.combine_chunks(), pa.array(-doubts.share))}
+    rows = {"row": np.flatnonzero(shown), "order": sort_rows(places, pa.array(-doubts.share))}
     columns = {name: getattr(doubts, name) for name in OF_DOUBTS}
     return pa.table({name: each.astype(np.int32) for name, each in rows.items()} | columns)
 

@@ -2,7 +2,9 @@
 
 import os
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 from functools import cached_property, partial
 from logging import getLogger
 from pathlib import Path
@@ -21,6 +23,7 @@ from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.memos import read_memo, write_memo
+from faceloom.shards._format.places import SAMPLES
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.sample_places import read_places
 from faceloom.shards._format.versions import file_versions
@@ -53,8 +56,17 @@ class Overview:
         self._dataset, self._stores, self._count = dataset, stores, count
 
     def read_samples(self) -> pa.Table:
-        """All stored ``SAMPLES``."""
-        samples = pa.concat_tables(read_places(self._dataset, self.table.sources.parts))
+        """All stored ``SAMPLES``, each column in one piece."""
+
+        def read(names: list[str]) -> list[pa.Array]:
+            columns = pa.concat_tables(read_places(self._dataset, self.table.sources.parts, names)).columns
+            return [columns.pop(0).combine_chunks() for _ in names]  # one by one, so that each frees its memory
+
+        # This is the longest step before the first page, so two threads share the columns.
+        shares = [SAMPLES.names[:4], SAMPLES.names[4:]] if self.is_large else [SAMPLES.names]
+        with ThreadPoolExecutor() as pool:
+            reads = [pool.submit(copy_context().run, read, names) for names in shares]
+        samples = pa.table([column for each in reads for column in each.result()], SAMPLES)
         self.is_large &= len(samples) == self._count  # or else fragments were put back, and no stored row number holds
         return samples
 
