@@ -13,14 +13,14 @@ import pyarrow.parquet as pq
 from faceloom.curation._time.people import with_persons
 from faceloom.curation._time.reading import first_windows, unplaced, window_frames
 from faceloom.curation._time.table import COLUMNS, stretch_table
-from faceloom.curation.audit._looking_up import ClipFinder
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.ledger import TELEMETRY_FOLDER
+from faceloom.curation.ledger import SCHEMA, TELEMETRY_FOLDER
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.shards._contents.looking_up import ClipFinder
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import open_if_there
 from faceloom.shards._format.ledger_columns import CUT
@@ -106,7 +106,7 @@ def explain(dataset: AnyPath, clip: str) -> Story:
 
 def _tell(dataset: Path, clip: str) -> Story:
     record = DatasetRecord.load(dataset)
-    finder, replaced = ClipFinder(dataset, record), set(read_replaced(dataset).ids.to_pylist())
+    finder, replaced = ClipFinder(dataset, record, SCHEMA), set(read_replaced(dataset).ids.to_pylist())
     row, part = _row(finder, dataset, clip, replaced)
     config = recorded_config(record.config)
     statistics = {

@@ -7,7 +7,6 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.ledger import SCHEMA
 from faceloom.shards._contents.clips import joined
 from faceloom.shards._contents.presence import refuse_lost
 from faceloom.shards._format.catalogue import Catalogue
@@ -23,9 +22,13 @@ from faceloom.storage.location import is_remote
 
 
 class ClipFinder:
-    """Of the committed blocks of the dataset ``root``. Everything raises :class:`UserError` for damage."""
+    """Of the committed blocks of the dataset ``root``. Rows have at least the columns of ``schema``.
 
-    def __init__(self, root: Path, record: DatasetRecord) -> None:
+    Everything raises :class:`UserError` for damage.
+    """
+
+    def __init__(self, root: Path, record: DatasetRecord, schema: pa.Schema) -> None:
+        self._nothing = schema.append(pa.field("part", pa.int32())).empty_table()
         self._root, self._record = root, record
         is_listed = is_remote(root) and record.ledger and record.in_work(root) is record
         parts = set(range(len(record.ledger)) if is_listed else committed_parts(root))
@@ -39,7 +42,7 @@ class ClipFinder:
         parts = self._find_parts(names)
         for part, rows in fragments(self._root, None, [part for part in parts if part not in self._blocks]):
             self._blocks[part] = rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
-        rows = joined([SCHEMA.append(pa.field("part", pa.int32())).empty_table(), *(self._blocks[at] for at in parts)])
+        rows = joined([self._nothing, *(self._blocks[at] for at in parts)])
         return rows.filter(reduce(pc.or_, (pc.is_in(rows[name], pa.array(names, pa.string())) for name in columns)))
 
     def find_left_out(self, ids: Collection[str]) -> dict[str, str]:
