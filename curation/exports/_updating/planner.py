@@ -109,9 +109,9 @@ class _Planner:
     def plan(self) -> Changes:
         changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
         has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
-        samples = self._read_samples(self._parts)
-        for part in self._parts:
-            self._plan_part(part, None if self._scope == "run" else next(samples), changes, has_clips)
+        samples = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
+        for part, stored in zip(self._parts, samples, strict=True):
+            self._plan_part(part, stored, changes, has_clips)
         if self._parts and self._scope in ("review", "all"):
             outdated = find_outdated(self._dataset, self._out, self._target, self._record.caption, self._parts)
             changes.recaptioned.update(part for part, _ in outdated)

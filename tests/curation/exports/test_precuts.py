@@ -27,6 +27,7 @@ from faceloom.shards._format.analysis import write_analysis
 from faceloom.shards._format.storage import files_below, read_bytes, write_atomic
 from faceloom.shards.schema import decode_field
 from faceloom.storage._outage import OutageError
+from faceloom.storage._runs import driving
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
@@ -141,16 +142,24 @@ def test_an_outage_before_the_commit_loses_no_clip(make, from_source, tmp_path, 
     assert export(root) == (0, from_source)
 
 
-@pytest.mark.parametrize("can_copy", [True, False])
-def test_s3_copies_the_videos_itself_if_it_can(make, from_source, tmp_path, s3, can_copy):
+@pytest.mark.parametrize(
+    "answer",
+    [
+        None,
+        ("501 Not Implemented", "NotImplemented"),
+        ("412 Failed", "PreconditionFailed"),
+        ("403 Forbidden", "AccessDenied"),
+    ],
+)
+def test_s3_copies_the_videos_itself_if_it_can(make, from_source, tmp_path, s3, answer):
     def refuse(request, start):
         is_special = "HTTP_X_AMZ_COPY_SOURCE" in request.environ or "?delete" in request.line
-        return error("400 Bad Request", "InvalidRequest")(request, start) if is_special and not can_copy else None
+        return error(*answer)(request, start) if is_special and answer else None
 
     root = make(tmp_path, s3=s3)
-    with s3.fault("", refuse):
+    with s3.fault("", refuse), driving(wait_s=0):
         assert export(root) == (0, from_source)
-    assert (s3.count(r"(GET|HEAD) .*\.video"), s3.count(f"DELETE .*{WAITING}")) == ((0, 0) if can_copy else (2, 4))
+    assert (s3.count(r"(GET|HEAD) .*\.video"), s3.count(f"DELETE .*{WAITING}")) == ((2, 4) if answer else (0, 0))
     assert not files_below(root / WAITING)
 
 
@@ -163,7 +172,7 @@ def test_leftovers_go_in_bulk(make, tmp_path, s3):
 
 
 @pytest.mark.e2e
-def test_a_block_costs_the_driver_one_call(make, tmp_path, monkeypatch):
+def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, tmp_path, monkeypatch):
     monkeypatch.setitem(TARGETS, "musubi", SILENT)  # as the workers know it
     monkeypatch.setattr(run, "_FEW_CLIPS", 0)
     root = make(tmp_path, blocks=3, target=SILENT)
@@ -172,7 +181,11 @@ def test_a_block_costs_the_driver_one_call(make, tmp_path, monkeypatch):
     try:
         with counting_calls() as calls:
             runner.run(resources)
+        monkeypatch.setattr(run, "_FEW_PARTS", 0)
+        list_waiting(mixed := make(tmp_path / "mixed", target=SILENT))[0].unlink()
+        plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
+        (again := run.ExportRunner(plan, lambda _: None, Checksums.of(mixed))).run(resources)
     finally:
         ray.shutdown()
     assert (calls, runner.progress.outcomes) == ({"tasks": 3}, {"exported": 6})
-    assert len(list(tmp_path.rglob("*.mp4"))) == 6
+    assert (again.progress.outcomes, len(list(tmp_path.rglob("*.mp4")))) == ({"exported": 2}, 8)

@@ -9,7 +9,7 @@ import pytest
 from faceloom.building._audit_page import export_beside
 from faceloom.building._cataloguing import EXTRACTS
 from faceloom.building._takedown import Beside
-from faceloom.curation.exports import _recaptioning, targets
+from faceloom.curation.exports import _mirror, _recaptioning, targets
 from faceloom.curation.exports.check import check
 from faceloom.curation.exports.display import outcome_lines
 from faceloom.curation.exports.outcomes import read_outcomes
@@ -119,6 +119,18 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
     assert f"{OUT}: 1 clip removed" in faceloom("takedown", dataset, "--source", "c", "--reason", "asked").stdout
     options = "--for", "musubi", "--frames", "9", "--out", OUT, "--set", "storage.tries=2"
     assert f"{OUT}: 2 clips of 9 frames" in faceloom("export-clips", dataset, *options).stdout
+
+
+def test_each_volume_of_outcomes_follows_its_own_parts(tmp_path, footage, s3, monkeypatch):
+    monkeypatch.setattr(_mirror, "_VOLUME_PARTS", 1)
+    dataset, (_, _, c) = three(tmp_path, footage)
+    export(dataset, OUT, "diffsynth")
+    decide(dataset, "drop", c)
+    export(dataset, OUT, "diffsynth")
+    assert (s3.count("PUT .*export/catalogue/"), len(s3.objects("build/export/catalogue/"))) == (3, 2)
+    s3.lines.clear()
+    assert "2 clips" in export(dataset, OUT, "diffsynth")
+    assert not s3.count("GET .*/outcomes/part")
 
 
 def test_files_that_are_ahead_of_their_rows_are_found(tmp_path, footage, s3):
