@@ -22,8 +22,7 @@ _BORDER_S = 0.25
 class People:
     """``lanes`` is ``people.parquet``. ``ids`` and ``names`` have a row for each person.
 
-    ``of_lane`` and ``of_clip`` are rows of those; -1 where it is not known. Row numbers
-    hold within one ``edition``.
+    ``of_lane`` and ``of_clip`` are rows of those; -1 where it is not known. Row numbers hold within one ``edition``.
     """
 
     def __init__(self, stored: pa.Table, clips: Clips) -> None:
@@ -33,9 +32,8 @@ class People:
         self.edition = secrets.token_hex(4)
         coded = self.lanes["person"].combine_chunks().dictionary_encode()
         self.ids, self.of_lane = coded.dictionary, np.asarray(coded.indices, np.intp)
-        firsts = np.maximum.accumulate(self.of_lane).searchsorted(
-            np.arange(len(self.ids))
-        )  # codes go by first appearance
+        # People are numbered by their first appearance.
+        firsts = np.maximum.accumulate(self.of_lane).searchsorted(np.arange(len(self.ids)))
         self.names = self.lanes["person_name"].take(firsts).combine_chunks()
         self._lane_s = np.asarray(pc.subtract(self.lanes["t1_s"], self.lanes["t0_s"]))
         self.seen_s = np.bincount(self.of_lane, self._lane_s, len(self.ids))
