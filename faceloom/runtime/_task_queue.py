@@ -5,12 +5,14 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from logging import getLogger
 from typing import Any
 
 import ray
 from ray.exceptions import RayError, RayTaskError
 
 from faceloom.errors import UserError
+from faceloom.host._waiting import list_waiting, set_waiting
 from faceloom.runtime._pause import Pause, is_outage
 from faceloom.runtime._placing import Demand, list_nodes, place, preferring
 from faceloom.runtime.lease import _check_held
@@ -23,6 +25,7 @@ _AHEAD = 64
 _LOOK_S = 5.0
 _WORTH_A_NODE_S = 300.0
 """A new node takes minutes to start. So a step asks for as many CPUs as it could keep busy for this long."""
+_NODE_S = 900.0
 _LOST_NODES = 3
 
 
@@ -55,6 +58,7 @@ class TaskQueue:
     def run(self) -> Iterator[Any]:
         """Yield the results in order."""
         try:
+            self._await_memory()
             while self._fill():
                 if not self._has_ended(first := self._in_order[0]):
                     self._wait()
@@ -69,9 +73,25 @@ class TaskQueue:
         finally:
             self._pause.end()
             self._demand.withdraw()
+            set_waiting(self, None)
             # No task may write after the caller has given up its lease.
             for call in self._running if ray.is_initialized() else ():
                 ray.cancel(call, force=True)
+
+    def _await_memory(self) -> None:
+        """On a head without CPUs, give an autoscaler time for a node if a task would take more memory than the head has."""
+        until = time.monotonic() + _NODE_S
+        while self._memory_bytes and time.monotonic() < until:
+            nodes = list_nodes()
+            if any(has.get("CPU") or has.get("memory", 0) >= self._memory_bytes for has in nodes.values()):
+                break
+            told = f"waiting for a node: a task needs {self._memory_bytes / 2**30:.0f} GiB"
+            if told not in list_waiting():
+                getLogger("faceloom.engine").warning(told)
+            set_waiting(self, told)
+            self._demand.ask([({"CPU": 1}, 1)], nodes)
+            time.sleep(_LOOK_S)
+        set_waiting(self, None)
 
     def _has_ended(self, task: _Task) -> bool:
         return task.call is not None and task.call not in self._running

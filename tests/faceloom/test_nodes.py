@@ -11,6 +11,7 @@ from ray.autoscaler.v2.sdk import get_cluster_status
 from ray.cluster_utils import Cluster
 
 from bench.fuzz_parsers import pack_tar
+from faceloom.host._waiting import list_waiting
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
@@ -172,6 +173,17 @@ def test_crews_do_the_blocks_and_those_of_a_lost_node_are_dealt_again(cluster, t
     assert chain.told == [], "the driver has seen no item"
     assert (tmp_path / "reopened 0").exists()
     assert [line.clip_id for line in caplog.records if "flow worker of c was lost" in line.message] == ["id of c"]
+
+
+def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeypatch):
+    monkeypatch.setattr("faceloom.runtime._task_queue._LOOK_S", 0.2)
+
+    def scale_up():
+        wait_for(lambda: list_waiting() == ("waiting for a node: a task needs 1024 GiB",), 60)
+        add_node(cluster, 1, memory=2**40)
+
+    tasks = map_tasks(lambda _: ray.get_runtime_context().get_node_id(), range(2), None, memory_bytes=2**40)
+    assert cluster.head_node.node_id not in _meanwhile(lambda: list(tasks), scale_up)
 
 
 def test_long_tasks_ask_for_nodes_and_move_there(cluster, tmp_path, monkeypatch):
