@@ -5,7 +5,8 @@
     python -m bench.scale_build FOLDER drop            # a reviewer drops ten clips and a person
 
 With ``--by-block``, a task decides a whole block, describes three of its samples and repeats their captions, and no length is
-read. That leaves out the engine's four calls per video, which would take hours on two cores.
+read. That leaves out the engine's calls, which would take hours on two cores. As in a much larger build, a task sorts the
+people. With ``--for``, the driver also finds out who needs stills, but none are taken.
 
 Give ``--for`` and ``--stills`` to ``analyse``, too. ``--nodes`` starts a head without CPUs, and so many nodes with two each.
 """
@@ -15,12 +16,14 @@ import io
 import json
 import os
 import pickle
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import av
 import numpy as np
@@ -30,14 +33,19 @@ from rich.console import Console
 
 from bench.scale_meter import Meter
 from bench.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
+from faceloom.building import _update
 from faceloom.building._request import Request
 from faceloom.building._run import Build
 from faceloom.building._steps import Step, StepDisplay
+from faceloom.building._stills.needs import Cast
+from faceloom.building._stills.option import MOST_OF_ONE
+from faceloom.building._stills.run import update_stills
 from faceloom.curation import _pieces, run
 from faceloom.curation._lengths import LengthReader
 from faceloom.curation._stills import runner as stills
 from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._format import decisions, people, places
+from faceloom.shards._format import aside, card, decisions, people, places
+from faceloom.shards._people import run as sorting
 from faceloom.shards.dataset import DatasetRecord
 from tests.clusters import add_node
 from tests.ray_calls import counting_calls
@@ -45,6 +53,7 @@ from tests.ray_calls import counting_calls
 _SETTINGS = ["character.min_face_px=36", "crop.max_upscale=6", "face.encoder=none", "flow.model=none"]
 # A stand-in would be replaced every few seconds.
 _SETTINGS += ["run.face.recycle_clips=10000000", "run.flow.recycle_clips=10000000"]
+_aside_s: list[float] = []
 
 
 def main() -> None:
@@ -78,6 +87,9 @@ def main() -> None:
         stills._run_task = search_without_pixels
         if given.by_block:
             run.Runner._decide_blocks = lambda runner: _run_by_block(runner, worker)
+            aside._MOST_BYTES, sorting.run_aside, card.run_aside = 0, _time_aside, _time_aside
+            if given.target and not given.stills:
+                _update.update_stills = _only_cast
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
         with _start_nodes(given.nodes) as address, counting_calls() as calls:
             print(json.dumps(_build(replace(request, address=address), Meter(calls))))
@@ -104,6 +116,21 @@ def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
     jobs = ((clips, runner.write(part, [], [])) for part, clips in runner._plan.blocks())
     for written in map_tasks(partial(decide_block, worker, runner._precutter), jobs, "block", runner._plan.blocks_left):
         runner.committed(written.shard.part, written)
+
+
+def _time_aside(work: Callable[[Path], Any], *arguments: Any) -> Any:
+    def timed(root: Path) -> tuple[Any, float]:
+        start_s = time.process_time()
+        return work(root), time.process_time() - start_s
+
+    result, seconds = aside.run_aside(timed, *arguments)
+    _aside_s.append(seconds)
+    return result
+
+
+def _only_cast(dataset: Path, *arguments: Any) -> Any:
+    Cast(dataset, MOST_OF_ONE)
+    return update_stills(dataset, *arguments)
 
 
 def _write_videos(folder: Path, count: int) -> None:
@@ -141,6 +168,7 @@ def _build(request: Request, meter: Meter) -> dict[str, object]:
         "stills": result.stills,
         "blocks": DatasetRecord.load(request.dataset).manifest.blocks,
         "cores": len(os.sched_getaffinity(0)),
+        "aside_s": sum(_aside_s),
         "loop_s": meter.steps["main_thread_s"]["engine"],
         **meter.steps,
     }

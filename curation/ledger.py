@@ -26,7 +26,7 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.ledger_columns import CUT, STRETCHES, TRIED_CUTS
 from faceloom.shards._format.ledger_reading import read_files, read_parts
 from faceloom.shards._format.signatures import Signature
-from faceloom.shards._format.storage import file_names, write_table
+from faceloom.shards._format.storage import file_names, part_tables, write_table
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
 from faceloom.storage.location import AnyPath, location
 
@@ -201,7 +201,7 @@ def read_ledger(root: AnyPath, columns: Sequence[str] | None = None) -> pa.Table
     """
     names = list(columns) if columns else None
     root = find_dataset(root)
-    tables = [*read_fragments(sorted((root / LEDGER_FOLDER).glob("part-*.parquet")), names)]
+    tables = [*read_fragments(part_tables(root / LEDGER_FOLDER), names)]
     return (
         pa.concat_tables(tables, promote_options="default")  # a later version may measure more
         if tables

@@ -28,13 +28,16 @@ from faceloom.curation.exports.outcomes import (
 from faceloom.curation.exports.plan import ExportPlan, _Asked
 from faceloom.curation.exports.targets import _write_lists
 from faceloom.errors import UserError
+from faceloom.runtime._dealing.crew import make_deputy
+from faceloom.runtime._placing import can_grow, place
 from faceloom.runtime._runner import Runner, unwritable
+from faceloom.runtime._task_queue import MOST_AT_ONCE
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.workers import WorkersConfig, pool_size
+from faceloom.runtime.workers import WorkersConfig, fits
 from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import _PRECUT_FOLDER
 from faceloom.storage.location import is_remote
@@ -46,6 +49,8 @@ _FEW_PARTS = 64
 """The driver itself plans and commits fewer local parts, because starting tasks would take longer."""
 _FEW_CLIPS = 500
 """For the same reason, it puts fewer clips in place that face workers have cut."""
+_CLIPS_PER_WORKER = 100
+"""They take about five minutes."""
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
@@ -160,7 +165,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
         if self._on_cluster:
-            return cast(ray.ObjectRef, _COMMIT_TASK.remote(self._committer, part, cuts))
+            return cast(ray.ObjectRef, place(_COMMIT_TASK).remote(self._committer, part, cuts))
         self.committed(part, self._committer.commit(part, cuts))
         return None
 
@@ -172,7 +177,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
         if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
             return
-        place = Placer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        put = Placer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
         done, refused, reported_s = set(plan.done), dict(plan._refused), 0.0
 
         def ask() -> Iterator[_Asked]:
@@ -180,7 +185,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
                 self._watch.check()
                 yield plan._ask(part)
 
-        for placed in filter(None, map(place, ask()) if is_small else map_tasks(place, ask(), None, len(parts))):
+        for placed in filter(None, map(put, ask()) if is_small else map_tasks(put, ask(), None, len(parts))):
             refused.pop(placed.part, None)
             (done.add if placed.is_whole else done.discard)(placed.part)
             self.progress.decided += placed.outcomes.total()
@@ -195,16 +200,15 @@ class ExportRunner(Runner[KeptClip, Cut]):
         plan, pool = self._plan, WorkersConfig()
         self._on_cluster = _needs_tasks(plan)
         folders = str(plan.dataset.absolute()), str(plan.out.absolute())
-        size = partial(pool_size, pool, worker="an export worker", section="run")
-        worker = CutWorker.options(num_cpus=pool.cpus)
+        size = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
         earlier = self._checksums and ray.put(self._checksums.earlier)
         how = *folders, plan.target, plan.record.lengths, current().config, plan.shapes
-        start = partial(worker.remote, *how, earlier, plan.max_repeated_share)
+        arguments = *how, earlier, plan.max_repeated_share
         blocks = plan._plan_blocks(on_cluster=self._on_cluster)
         return self._one_pool(
             "export",
             blocks,
-            start,
+            lambda: place(CutWorker, num_cpus=pool.cpus).remote(*arguments),
             "cut",
             pool,
             size,
@@ -212,7 +216,21 @@ class ExportRunner(Runner[KeptClip, Cut]):
             workers=size(resources),
             close=lambda actor: actor._close.remote(),
             source=lambda kept: None if kept.unfit else remote_source(kept.clip),
+            # With fewer parts, it matters more that each clip goes to the node that has kept its source.
+            deputy=self._make_deputy if len(plan._parts_left) >= _FEW_PARTS else None,
         )
+
+    def _make_deputy(self) -> "ExportRunner":
+        deputy = make_deputy(self)
+        deputy._on_cluster = True
+        del deputy._plan, deputy._checksums
+        return deputy
+
+
+def _count_workers(pool: WorkersConfig, clips: int, resources: Mapping[str, float]) -> int:
+    """As many as fit. On a cluster that may grow, as many as these ``clips`` are worth, so that its autoscaler adds nodes."""
+    worth = min(MOST_AT_ONCE, clips // _CLIPS_PER_WORKER) if can_grow() else 0
+    return max(1, worth, fits(resources.get("CPU", 0.0), pool.cpus))
 
 
 def _needs_tasks(plan: ExportPlan) -> bool:

@@ -6,6 +6,7 @@ from contextvars import ContextVar
 from typing import Any
 
 import ray
+from ray._private.worker import global_worker
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 Resources = Mapping[str, float]
@@ -16,6 +17,12 @@ _preferred: ContextVar[str | None] = ContextVar("preferred node", default=None)
 def list_nodes() -> dict[str, Resources]:
     """The resources of each living node, by its id."""
     return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+def can_grow() -> bool:
+    """Whether this process has joined a cluster. A cluster that it has started has no autoscaler."""
+    node = global_worker.node
+    return ray.is_initialized() and not (node is not None and node.head)
 
 
 @contextmanager
@@ -49,7 +56,7 @@ class Demand:
 
     def ask(self, lacking: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
         """Ask for room beyond ``nodes``, for so many workers with each of these needs. This replaces the last request."""
-        if (asked := (lacking, sorted(nodes))) == self._asked:
+        if (asked := (lacking, sorted(nodes))) == self._asked or not can_grow():
             return
         self.withdraw()
         self._asked, elsewhere = asked, {"ray.io/node-id": f"!in({','.join(nodes)})"}

@@ -20,7 +20,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.shards._format.id_index import IdIndex
-from faceloom.shards._format.storage import make_folder, parquet_source, parquet_sources, write_atomic
+from faceloom.shards._format.storage import make_folder, parquet_source, parquet_sources, part_tables, write_atomic
 from faceloom.shards.dataset import part_name
 
 SIGNATURE_FOLDER = "signatures"
@@ -84,7 +84,7 @@ def read_signatures(root: Path, columns: Sequence[str] = tuple(SCHEMA.names)) ->
 
     Raises :class:`UserError` that names a file which cannot be read.
     """
-    for path, source in parquet_sources(sorted((root / SIGNATURE_FOLDER).glob("part-*.parquet"))):
+    for path, source in parquet_sources(part_tables(root / SIGNATURE_FOLDER)):
         with _explained(path), pq.ParquetFile(source) as file:
             yield file.read(columns=list(columns))
 

@@ -1,17 +1,24 @@
 """Real workers on a cluster whose driver only deals out blocks."""
 
+import shutil
+import time
+
 import pytest
 import ray
 from ray.cluster_utils import Cluster
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports.run import _count_workers
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
+from faceloom.runtime._dealing.crew import TURN_S
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
+from faceloom.runtime.workers import WorkersConfig
 from tests.clusters import add_node
 from tests.e2e.command import CHEAP_SETTINGS, tree
+from tests.ray_calls import counting_calls
 
 pytestmark = pytest.mark.e2e
 
@@ -43,3 +50,20 @@ def test_crews_curate_the_bytes_of_one_machine(manifest, undisturbed, resources,
     assert tree(tmp_path / "out") == tree(undisturbed)
     assert (progress.decided, progress.outcomes["kept"], progress.blocks_committed) == (7, 2, 4)
     assert any(line.startswith("absent failed in") for line in caplog.messages)
+
+
+def test_crews_encode_and_export_and_the_driver_makes_few_calls(undisturbed, resources, tmp_path, run, monkeypatch):
+    monkeypatch.setattr("faceloom.curation.exports.run._FEW_PARTS", 4)
+    monkeypatch.setattr(ray, "shutdown", lambda: None)
+    shutil.copytree(undisturbed, "dataset")
+    assert "2 encoded, 0 failed" in run("encode", "dataset", "--set", "run.workers=1")[1]
+    with counting_calls() as calls:
+        began = time.monotonic()
+        assert run("export-clips", "dataset", "--for", "musubi", "--frames", "17", "--out", "clips")[0] == 0
+    assert len(list(tmp_path.glob("clips/videos/*.mp4"))) == 2
+    assert calls.total() - (time.monotonic() - began) / TURN_S <= 5 * 4
+
+
+@pytest.mark.parametrize(("cpus", "clips", "workers"), [(0, 3, 1), (0, 5000, 50), (64, 5000, 64), (8, 10**7, 2048)])
+def test_an_export_asks_for_the_workers_that_its_clips_are_worth(resources, cpus, clips, workers):
+    assert _count_workers(WorkersConfig(), clips, {"CPU": cpus}) == workers

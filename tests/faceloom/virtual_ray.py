@@ -180,7 +180,7 @@ class VirtualRay:
         changes += [(module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage)]
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (_placing, "_EMPTY_TASK", _remote(self._ask))]
         changes += [(crew, "_collect_log", SimpleQueue), (engine, "_TICK_S", 5.0), (dealer, "_TICK_S", 5.0)]
-        changes += [(_waiting, "_reasons", {})]
+        changes += [(_waiting, "_reasons", {}), (_placing, "can_grow", lambda: True)]
         with ExitStack() as stack:
             for change in changes:
                 stack.enter_context(patch.object(*change))
