@@ -23,6 +23,7 @@ from faceloom.shards._format.storage import (
     files_below,
     make_folder,
     read_bytes,
+    remove_files,
     remove_folder,
     write_atomic,
 )
@@ -74,12 +75,13 @@ class Stored:
 
     @classmethod
     def find(cls, path: Path) -> "Stored | None":
-        """None if the note is missing or damaged."""
-        with suppress(OSError):
-            sha256, _, note = read_bytes(_locate_note(path)).partition(b"\n")
-            if sha256 == _sha256(note).encode():
-                return cls(path, *json.loads(note))
-        return None
+        """None if the note is missing or damaged. The single file of a released version is split first."""
+        note, released = _read_sealed(_locate_note(path)), path.parent.with_name(path.stem)
+        if note is None and (precut := _read_sealed(released)):
+            store_precut(path, precut)
+            remove_files([released])
+            note = _read_sealed(_locate_note(path))
+        return None if note is None else cls(path, *json.loads(note))
 
     def put(self, target: Path) -> bool:
         """Make ``target`` this video, or return False if that is lost or damaged. Raises ``OSError``."""
@@ -121,6 +123,15 @@ def _remove_entries(top: Path, names: Sequence[str]) -> None:
     remove_many([top / name for name in names if len(name) != _DIGITS])  # released versions had no subfolders
     for name in names:
         remove_many(files_below(top / name) if len(name) == _DIGITS else [])
+
+
+def _read_sealed(path: Path) -> bytes | None:
+    """What follows the file's first line, if that is its sha256."""
+    with suppress(OSError):
+        sha256, _, rest = read_bytes(path).partition(b"\n")
+        if sha256 == _sha256(rest).encode():
+            return rest
+    return None
 
 
 def _locate_note(path: Path) -> Path:

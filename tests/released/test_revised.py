@@ -10,6 +10,7 @@ import faceloom
 from faceloom.curation._reselect.block import Question
 from faceloom.curation._reselect.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
+from faceloom.curation.exports._precuts import Stored
 from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.errors import UserError
 from faceloom.shards._format.catalogue import Catalogue
@@ -79,6 +80,14 @@ def test_its_inventory_notices_lost_decisions():
     (DATASET / "decisions.jsonl").unlink()
     with pytest.raises(UserError, match=r"decisions\.jsonl is missing"):
         faceloom.open(BUILT).count()
+
+
+def test_a_clip_in_progress_is_the_video_that_the_release_exported():
+    (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
+    exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
+    precut = Stored.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
+    assert precut.put(taken := Path("taken.mp4"))
+    assert (taken.read_bytes(), precut.frames) == (exported.read_bytes(), 17)
 
 
 @pytest.mark.e2e

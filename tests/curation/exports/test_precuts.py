@@ -1,5 +1,7 @@
 """Clips that the face worker cuts have the bytes that the export would give them, and need no source."""
 
+import hashlib
+import json
 import shutil
 from dataclasses import replace
 from types import SimpleNamespace
@@ -13,7 +15,7 @@ from faceloom.building._recipe import Recipe
 from faceloom.curation.exports import run
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._copying import EARLIER_SCHEMA
-from faceloom.curation.exports._precuts import remove_leftovers
+from faceloom.curation.exports._precuts import Stored, remove_leftovers, remove_precuts
 from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports.cutting import ClipCutter
@@ -116,6 +118,16 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
     assert export(tmp_path / "dataset") == (0, from_source)
     assert {path.stat().st_ino for path in tmp_path.rglob("*.mp4")} == inodes
     assert not files_below(tmp_path / "dataset" / WAITING)
+
+
+@pytest.mark.parametrize("remote", [False, True])
+def test_the_single_files_of_a_released_version_need_no_source_either(make, from_source, tmp_path, s3, remote):
+    for precut in map(Stored.find, list_waiting(root := make(tmp_path, s3=remote and s3))):
+        rest = json.dumps([precut.key, precut.frames]).encode() + b"\n" + read_bytes(precut.path)
+        write_atomic(root / WAITING / precut.path.stem, hashlib.sha256(rest).hexdigest().encode() + b"\n" + rest)
+        remove_precuts([precut.path])
+    assert export(root) == (0, from_source)
+    assert not files_below(root / WAITING)
 
 
 @pytest.mark.parametrize("options", [{"lengths": (41,)}, {"target": SILENT}], ids=["length", "audio"])
