@@ -134,7 +134,7 @@ class Lease:
         if self._taken_over_by is not None:
             raise UserError(
                 f"this run did not renew {self.path} in time, and the output was taken over by {self._taken_over_by}; "
-                "the run continues there: see faceloom status"
+                "see faceloom status for how far that run has got"
             )
 
     def _is_in_doubt(self) -> bool:

@@ -12,9 +12,10 @@ from typing import Any
 
 from faceloom.storage._runs import Driver, find_driver, find_run
 from faceloom.storage.storage_errors import (
-    _concerns_all,
+    _is_throttled,
     _is_trouble,
     _lacks_code,
+    _lacks_credentials,
     is_refused,
     is_transient,
 )
@@ -127,7 +128,7 @@ class Request:
 
     def is_outage(self, error: Exception) -> bool:
         """Whether ``error`` is the whole storage's and not this object's. It may take a request for another object."""
-        if _concerns_all(error):
+        if _is_throttled(error) or _lacks_credentials(error):
             return True
         if is_transient(error):
             beside = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
@@ -191,9 +192,9 @@ class Request:
             met = self._probe(self.key)
             if met is not None and _is_trouble(met):
                 error = met
-            elif self.has_new_credentials():
+            elif self.has_new_credentials() and not (met and is_refused(met)):
                 return ConnectionError("the credentials were renewed during a request")
-        if is_refused(error) and "s3" in self.system.protocol:
+        if "s3" in self.system.protocol and (_lacks_credentials(error) or (is_refused(error) and find_run())):
             _reload_credentials(self.system)
         return error if _is_trouble(error) else None
 
@@ -220,6 +221,7 @@ def _reload_credentials(system: Any) -> None:
                 system._renewed_at = time.monotonic()
 
     with _reloading, suppress(Exception):  # the next request says what is wrong
-        if not system.key and time.monotonic() - getattr(system, "_reloaded_at", -math.inf) >= _RELOAD_EVERY_S:
+        is_due = time.monotonic() - getattr(system, "_reloaded_at", -math.inf) >= _RELOAD_EVERY_S
+        if is_due and not system.key and not system.anon:
             system._reloaded_at = time.monotonic()
             sync(system.loop, reload)

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
 from faceloom.storage import _board
-from faceloom.storage._outage import NEVER_WORKED, Outage, OutageError
-from faceloom.storage.storage_errors import _has_expired, _lacks_credentials, is_refused, reason, remedy
+from faceloom.storage._outage import NEVER_WORKED, Outage, OutageError, logger
+from faceloom.storage.storage_errors import _has_expired, _is_throttled, _lacks_credentials, is_refused, reason, remedy
 
 _SURE_S = 30.0
 """Half the time after which a lease can be taken over."""
@@ -74,7 +74,8 @@ class Driver:
 
     def go_on(self, storage: str) -> None:
         """End the wait that :meth:`pause` began."""
-        if outage := self._outages.get(storage):
+        if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
+            logger.warning("the storage answers again")
             outage.end()
 
     def check_leases(self) -> None:
@@ -128,7 +129,11 @@ class Worker:
     def pause(self, storage: str, what: str, error: Exception) -> None:
         """Leave the waiting to the driver. That its own key works says nothing of the workers' key."""
         is_wrong_key = _lacks_credentials(error) and not _has_expired(error)
-        if _board.read(f"{self._id}/{storage}") or (storage in self._of_driver and not is_wrong_key):
+        if (
+            _is_throttled(error)
+            or _board.read(f"{self._id}/{storage}")
+            or (storage in self._of_driver and not is_wrong_key)
+        ):
             raise _as_outage(what, error) from None
         raise OutageError(f"{NEVER_WORKED}{what}: {reason(error)}; {remedy(error)}") from None
 
@@ -148,7 +153,7 @@ class Worker:
 
 def _as_outage(what: str, error: Exception) -> OutageError:
     advice = "; renew the credentials on the driver and on every node" if is_refused(error) else ""
-    return OutageError(f"{what}: {reason(error)}{advice}")
+    return OutageError(f"{what}: {reason(error).rstrip('.')}{advice}")
 
 
 _drivers: list[Driver] = []

@@ -38,7 +38,8 @@ _TRANSIENT_CLASSES = frozenset(
 _PERMANENT_CLASSES = frozenset({"botocore.SSLError", "aiohttp.ClientSSLError", "requests.SSLError"})
 _REFUSED_STATUS = frozenset({401, 403, 407})
 _EXPIRED_CODES = frozenset({"ExpiredToken", "TokenRefreshRequired"})
-_REFUSED_CODES = _EXPIRED_CODES | {"InvalidToken", "AuthorizationHeaderMalformed", "InvalidAccessKeyId"}
+_REFUSED_CODES = _EXPIRED_CODES | {"InvalidToken", "InvalidAccessKeyId"}
+_WRONG_REGION = "AuthorizationHeaderMalformed"
 _STILL_EXPIRED = "refreshed credentials are still expired"
 """In a plain ``RuntimeError`` of botocore."""
 _REFUSED_CLASSES = (
@@ -80,7 +81,9 @@ def is_refused(error: BaseException) -> bool:
     """Whether the storage refused the credentials, or there are none."""
     if is_transient(error) or _is_archived(error):
         return False
-    return _lacks_credentials(error) or any(_status(each) in _REFUSED_STATUS for each in _chain(error))
+    return _lacks_credentials(error) or any(
+        _status(each) in _REFUSED_STATUS or _code(each) == _WRONG_REGION for each in _chain(error)
+    )
 
 
 def _lacks_credentials(error: BaseException) -> bool:
@@ -103,10 +106,8 @@ def _is_trouble(error: BaseException) -> bool:
     return is_transient(error) or _lacks_credentials(error)
 
 
-def _concerns_all(error: BaseException) -> bool:
-    """Whether no single object can be the cause."""
-    throttled = any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _chain(error))
-    return throttled or _lacks_credentials(error)
+def _is_throttled(error: BaseException) -> bool:
+    return any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _chain(error))
 
 
 def _lacks_code(error: BaseException) -> bool:

@@ -108,8 +108,9 @@ def test_a_run_on_s3_ends_with_the_bytes_of_a_local_one(
     s3: Endpoint, manifest: Path, bare: Path, tmp_path: Path
 ) -> None:
     local_of = uploaded(s3, manifest)
-    with busy(s3):
-        faceloom(*command(tmp_path))
+    expired = faults.error("400 Bad Request", "ExpiredToken")
+    with busy(s3), s3.fault("^GET /footage/in/", expired, times=5), s3.fault("^PUT .*/ledger/", expired, times=1):
+        assert "renew the credentials" in faceloom(*command(tmp_path), "--set", "storage.tries=1").stderr
     made = s3.objects("sets/man/")
     assert_same_dataset(made, bare, local_of)
     assert not any(str(tmp_path).encode() in data for name, data in made.items() if name.startswith("ledger/"))
