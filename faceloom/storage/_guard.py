@@ -80,7 +80,7 @@ class Guard:
             name, key = "ls" if key.startswith(("list", "get", "head")) else "rm", options.get("Bucket", "")
         request = Request(self._system, self.storage, name, str(key))
         result = request.make(method, *given, **options)
-        if name == "open" and (cache := getattr(result, "cache", None)):
+        if name == "open" and (cache := getattr(result, "cache", None)) is not None:
             cache.fetcher = partial(request.make, cache.fetcher)
         return result
 

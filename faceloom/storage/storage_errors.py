@@ -98,7 +98,10 @@ def _lacks_credentials(error: BaseException) -> bool:
 
 
 def _has_expired(error: BaseException) -> bool:
-    return any(_code(each) in _EXPIRED_CODES or _STILL_EXPIRED in str(each) for each in _chain(error))
+    return any(
+        _code(each) in _EXPIRED_CODES or (type(each) is RuntimeError and _STILL_EXPIRED in str(each))
+        for each in _chain(error)
+    )
 
 
 def _is_trouble(error: BaseException) -> bool:
