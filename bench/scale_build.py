@@ -45,6 +45,7 @@ from faceloom.curation._lengths import LengthReader
 from faceloom.curation._stills import runner as stills
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import aside, card, decisions, people, places
+from faceloom.shards._people import index
 from faceloom.shards._people import run as sorting
 from faceloom.shards.dataset import DatasetRecord
 from tests.clusters import add_node
@@ -120,7 +121,7 @@ def _run_by_block(runner: run.Runner, worker: type[StandIn]) -> None:
 
 def _time_aside(work: Callable[[Path], Any], *arguments: Any) -> Any:
     def timed(root: Path) -> tuple[Any, float]:
-        start_s = time.process_time()
+        start_s, index._IN_TASK = time.process_time(), 8192  # or a small build would link its cells without tasks
         return work(root), time.process_time() - start_s
 
     result, seconds = aside.run_aside(timed, *arguments)

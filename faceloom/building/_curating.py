@@ -56,7 +56,7 @@ def curate(setup: Setup, manifest: Path) -> int:
     log = logs.default_file(request.dataset, "curate")
     with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
         earlier = setup.earlier.index() if setup.earlier else None
-        runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(setup, plan.config))
+        runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(request, setup.options, plan.config))
         runner.run()
     relisting.apply()
     if setup.earlier is not None:

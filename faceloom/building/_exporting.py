@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from rich.console import Console
 
-from faceloom.building._request import Request
+from faceloom.building._request import ExportOptions, Request
 from faceloom.building._setup import Setup
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._checksums import Checksums
@@ -49,9 +49,8 @@ class Exported:
     report: Sequence[str]
 
 
-def make_precutter(setup: Setup, config: CurationConfig) -> Precutter | None:
+def make_precutter(request: Request, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
     """What cuts the export's clips during curation. None if that cannot be done, or if most may not be wanted."""
-    request, options = setup.request, setup.options
     if request.target is None or options is None or not config.run.store_analysis:
         return None
     if options.selection or options.voice_references or request.person:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from faceloom.building._exporting import make_precutter
 from faceloom.building._forecast import overhead
 from faceloom.building._forecast.footage import Footage, footage_left
 from faceloom.building._forecast.gpus import A800
@@ -28,6 +29,7 @@ _REMEDIES = {
     LONGEST: "there is too little footage for all workers; --hours computes for more",
     overhead.WRITERS: "more nodes would help",
     overhead.NETWORK: "more nodes would help",
+    overhead.ENGINES: "more and smaller nodes would help",
     overhead.DRIVER: "several builds side by side would help",
 }
 
@@ -46,8 +48,9 @@ def forecast_lines(
     footage, gpu = footage.lasting(3600 * hours) if hours else footage, gpu_of(hardware)
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
-        work = with_export(work, target_of(request.target, None), options, COSTS)
-    load = _load_of(plan, footage, work, hours)
+        is_precut = make_precutter(request, options, plan.config) is not None
+        work = with_export(work, target_of(request.target, None), options, COSTS, is_precut=is_precut)
+    load = _load_of(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
     besides = overhead.estimate_overhead(load, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU")))
     pace = pace_of(work, footage, hardware, plan.config.run, sizes, besides)
     rows = _rows(footage, work, pace)
@@ -91,6 +94,8 @@ def _load_of(plan: CurationPlan, footage: Footage, work: Work, hours: float | No
         fetched_bytes=source_bytes * plan._listed._has_urls(),
         remote_out=is_remote(plan.out),
         prompts_s=work.closing_s,
+        clips=work.clips,
+        is_precut=work.is_precut,
     )
 
 

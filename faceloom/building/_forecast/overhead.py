@@ -1,42 +1,59 @@
-"""What a build takes besides the computing of its workers: listing, lengths, writing, transfers, requests and its end."""
+"""What a build takes besides the computing of its workers: listing, lengths, writing, transfers and its last steps."""
 
+import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from faceloom.building._stills.needs import MOST_STILLS
 from faceloom.curation._lengths import _READERS, uses_cluster
 from faceloom.curation._pieces import count_block_pieces
+from faceloom.curation._stills.runner import _FEWEST_TASKS, _MOST_IN_TASK
 from faceloom.runtime._task_queue import MOST_AT_ONCE
 from faceloom.runtime.engine import _WRITERS_PER_NODE
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.storage import _CONNECTIONS
 
 # Measured CPU seconds. `python -m bench.scale` prints most of them.
-PLAN_S_PER_FILE = 0.00032
+PLAN_S_PER_FILE = 0.0001
 """In the driver: listing and planning."""
-REMOTE_LISTING_S_PER_FILE = 0.00044
-LENGTH_S_PER_FILE = 0.003
+REMOTE_LISTING_S_PER_FILE = 0.00028
+LENGTH_S_PER_FILE, REMOTE_LENGTH_S_PER_FILE = 0.003, 0.012
 DISPATCH_S_PER_CALL = 0.0027
-"""In the driver, during curation. Each piece and each sample is a call."""
+"""In the engine of a node. Each piece and each sample is a call."""
+DEALING_S_PER_BLOCK = 0.026
 WRITER_S_PER_GB = 6.1
-CLOSING_S_PER_SAMPLE = 0.00023
-"""In the driver, after curation."""
-TASKS_S_PER_SAMPLE = 0.0022
-"""On the cluster, after curation: the catalogue, and the searches for people and copies."""
-_CLOSING_TASKS = 8
-"""The search for people has no more at once."""
+CLOSING_S_PER_SAMPLE = 0.00007
+"""After curation, in one process at a time."""
+PEOPLE_S_PER_SAMPLE = 0.00012
+TASKS_S_PER_SAMPLE = 0.00033
+"""After curation, in tasks: the search for people, and all else."""
+COPIES_S_PER_PAIR = 5.5e-12
+"""Hashes also meet by chance, which grows with the square of the samples."""
+LISTS_S_PER_CLIP = 0.000025
+"""In the driver, for an export."""
+PLACING_S_PER_CLIP, REMOTE_PLACING_S_PER_CLIP = 0.00067, 0.015
+DRIVER_S_PER_STILL, STILLS_S_PER_LANE, STILLS_S_PER_TRY = 0.003, 0.053, 0.6
+
+# How many tasks a step keeps busy.
+_PEOPLE_TASKS, _CLOSING_TASKS = 6, 128
+_SERIAL_KEYS = 80_000
+"""The pages of so many keys follow each other before tasks have divided a folder among them."""
 
 # Counted requests.
 LENGTH_REQUESTS_PER_FILE = 4
 WRITER_REQUESTS_PER_BLOCK = 20
 CLOSING_REQUESTS_PER_BLOCK = 13
-"""Each task makes several at once. They are counted as if there were only one task."""
+PRECUT_REQUESTS_PER_CLIP, PLACING_REQUESTS_PER_CLIP, PLACING_REQUESTS_PER_BLOCK = 2, 4, 16
 
 # Assumptions.
 REQUEST_S = 0.02
 STREAM_BYTES_PER_S = 100e6
 NODE_BYTES_PER_S = 1e9
 SOURCE_BYTES_PER_PIXEL = 0.1 / 8
+_LISTINGS_OF_BLOCKS, _LIST_BYTES_PER_CLIP = 10, 145
+_LANES_PER_STILL, _TRIES_PER_STILL, _REQUESTS_PER_LANE = 3, 2, 20
 
-WRITERS, DRIVER, NETWORK, CLOSING = "writers", "the driver", "the network", "closing steps"
+WRITERS, DRIVER, ENGINES, NETWORK, CLOSING = "writers", "the driver", "dispatching", "the network", "closing steps"
 
 
 @dataclass(frozen=True)
@@ -55,6 +72,19 @@ class Load:
     remote_out: bool = False
     prompts_s: float = 0.0
     """CPU seconds in the writers."""
+    clips: float = 0.0
+    is_precut: bool = False
+    """Whether face workers cut the export's ``clips``, so that no source is fetched again."""
+    stills: float = 0.0
+    people: float = 1.0
+    """Who get the ``stills``."""
+
+    def with_stills(self, wanted: int | None, chosen: int = 0) -> "Load":
+        """With so many for each of the ``chosen`` people. If none are chosen, each file is taken to show another."""
+        if not wanted:
+            return self
+        people = min(chosen or self.files, self.samples, MOST_STILLS // wanted)
+        return replace(self, stills=people * wanted, people=people)
 
 
 @dataclass(frozen=True)
@@ -76,25 +106,55 @@ def estimate_overhead(load: Load, nodes: int, cores: float) -> Overhead:
     """The seconds of each part on so many ``nodes``, which have so many ``cores`` in all."""
     remote_in, tasks = load.fetched_bytes > 0, min(cores, MOST_AT_ONCE)
     readers = tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _READERS
-    length_s = LENGTH_S_PER_FILE / min(readers, cores) + remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
-    # Workers wait for their transfers. The export fetches all sources again, or its clips are stored and read once more.
-    exported = load.remote_out * load.export_bytes
-    moved = load.fetched_bytes + exported + (max(load.fetched_bytes, 2 * exported) if load.export_bytes else 0)
-    closing_s = load.samples * (CLOSING_S_PER_SAMPLE + TASKS_S_PER_SAMPLE / min(cores, _CLOSING_TASKS))
+    length_s = (REMOTE_LENGTH_S_PER_FILE if remote_in else LENGTH_S_PER_FILE) / min(readers, cores)
+    length_s += remote_in * LENGTH_REQUESTS_PER_FILE * REQUEST_S / readers
+    keys = min(load.files, _SERIAL_KEYS + load.files / tasks) if nodes > 1 else load.files
+    # Workers wait for their transfers.
+    moved = load.fetched_bytes * (2 if load.clips and not load.is_precut else 1) + load.remote_out * load.export_bytes
+    waited_s = moved / STREAM_BYTES_PER_S + load.remote_out * load.clips * PRECUT_REQUESTS_PER_CLIP * REQUEST_S
     added_s = {
-        "listing": load.files * (PLAN_S_PER_FILE + remote_in * REMOTE_LISTING_S_PER_FILE),
+        "listing": load.files * PLAN_S_PER_FILE + remote_in * keys * REMOTE_LISTING_S_PER_FILE,
         "lengths": load.unread * length_s,
-        "transfers": moved / STREAM_BYTES_PER_S / max(1.0, min(cores, load.pieces)),
-        CLOSING: closing_s,
-        "requests": load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_S / _CONNECTIONS,
+        "transfers": waited_s / max(1.0, min(cores, load.pieces)),
+        CLOSING: _estimate_closing(load, cores),
+        "stills": _estimate_stills(load, tasks),
+        "the export's files": _estimate_placing(load, nodes, tasks) if load.clips else 0.0,
     }
     upload_s = load.dataset_bytes / STREAM_BYTES_PER_S + load.blocks * WRITER_REQUESTS_PER_BLOCK * REQUEST_S
     writing_s = load.dataset_bytes / 1e9 * WRITER_S_PER_GB + load.prompts_s + load.remote_out * upload_s
-    # A sample may change its node twice: to its flow worker, and to its writer.
-    sent = load.fetched_bytes + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
+    # A sample may change its node twice: to its flow worker, and back.
+    sent = moved + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
     busy_s = {
         WRITERS: writing_s / min(_WRITERS_PER_NODE * nodes, load.blocks),
-        DRIVER: (load.pieces + load.samples) * DISPATCH_S_PER_CALL,
+        ENGINES: (load.pieces + load.samples) * DISPATCH_S_PER_CALL / min(nodes, load.blocks),
+        DRIVER: (nodes > 1) * load.blocks * DEALING_S_PER_BLOCK,
         NETWORK: sent / NODE_BYTES_PER_S / nodes,
     }
     return Overhead(added_s, busy_s)
+
+
+def _estimate_closing(load: Load, cores: float) -> float:
+    shared_s = load.samples * (TASKS_S_PER_SAMPLE + load.samples * COPIES_S_PER_PAIR)
+    shared_s += load.remote_out * load.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_S / _CONNECTIONS
+    sample_s = CLOSING_S_PER_SAMPLE + PEOPLE_S_PER_SAMPLE / min(cores, _PEOPLE_TASKS)
+    return load.samples * sample_s + shared_s / min(cores, _CLOSING_TASKS, math.ceil(load.blocks / VOLUME_BLOCKS))
+
+
+def _estimate_stills(load: Load, tasks: float) -> float:
+    lane_s = STILLS_S_PER_LANE + load.remote_out * _REQUESTS_PER_LANE * REQUEST_S
+    try_s = STILLS_S_PER_TRY + load.fetched_bytes / max(1.0, load.files) / STREAM_BYTES_PER_S
+    at_once = max(1.0, min(tasks, load.people, max(_FEWEST_TASKS, load.people / _MOST_IN_TASK)))
+    return load.stills * (DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / at_once)
+
+
+def _estimate_placing(load: Load, nodes: int, tasks: float) -> float:
+    """All of an export but decoding, encoding and the transfers of its videos."""
+    alone_s, shared_s = load.clips * LISTS_S_PER_CLIP, load.clips * PLACING_S_PER_CLIP
+    if load.remote_out:
+        alone_s += load.clips * _LIST_BYTES_PER_CLIP / STREAM_BYTES_PER_S
+        alone_s += load.blocks * _LISTINGS_OF_BLOCKS * REMOTE_LISTING_S_PER_FILE
+        requests = load.clips * PLACING_REQUESTS_PER_CLIP / _CONNECTIONS + load.blocks * PLACING_REQUESTS_PER_BLOCK
+        shared_s = load.clips * REMOTE_PLACING_S_PER_CLIP + requests * REQUEST_S
+    if not load.is_precut:
+        alone_s += load.clips * DISPATCH_S_PER_CALL / nodes
+    return alone_s + shared_s / min(tasks, load.blocks)

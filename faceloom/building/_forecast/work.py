@@ -43,6 +43,10 @@ class Work:
     fixed_s: float = 0.0
     dataset_bytes: float = 0.0
     export_bytes: float = 0.0
+    clips: float = 0.0
+    is_precut: bool = True
+    decoding_s: float = 0.0
+    """For each second of footage."""
 
 
 def curation_work(footage: Footage, config: CurationConfig, gpu: GpuKind, costs: Costs) -> Work:
@@ -66,10 +70,11 @@ def curation_work(footage: Footage, config: CurationConfig, gpu: GpuKind, costs:
         closing_s=samples * kind.closing_s,
         fixed_s=kind.fixed_s,
         dataset_bytes=samples * (kind.sample_bytes + feature_bytes(config)) + analysis_bytes,
+        decoding_s=decoding_s,
     )
 
 
-def with_export(work: Work, target: Target, options: ExportOptions, costs: Costs) -> Work:
+def with_export(work: Work, target: Target, options: ExportOptions, costs: Costs, *, is_precut: bool = True) -> Work:
     """``work``, and a clip of the longest length for each of its samples, as far as ``--take`` has room."""
     length, clips = target.written(options.frames[-1]), work.samples
     if options.selection and (take := options.selection.take):
@@ -77,8 +82,11 @@ def with_export(work: Work, target: Target, options: ExportOptions, costs: Costs
     size = target.sizes_of(options.size)[0] if options.size else (schema.WIDTH, schema.HEIGHT)
     pixels = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * ("face" in target.parts)
     gigapixels = clips * length * pixels / 1e9
-    poses_s = _SKELETON_S * clips * length / target.fps * _has_skeleton(target)
-    return replace(work, export_s=gigapixels * costs.export_s + poses_s, export_bytes=gigapixels * costs.export_bytes)
+    second_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
+    export_s = gigapixels * costs.export_s + second_s * clips * length / target.fps
+    return replace(
+        work, export_s=export_s, export_bytes=gigapixels * costs.export_bytes, clips=clips, is_precut=is_precut
+    )
 
 
 def feature_bytes(config: CurationConfig) -> int:

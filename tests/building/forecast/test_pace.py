@@ -67,23 +67,36 @@ def test_pools_share_the_cores_and_the_phases_follow_each_other():
 
 
 def test_the_overhead_of_ten_thousand_hours(monkeypatch):
-    for name, value in {"WRITER_S_PER_GB": 6, "WRITER_REQUESTS_PER_BLOCK": 50, "CLOSING_REQUESTS_PER_BLOCK": 5}.items():
+    for name, value in {"WRITER_S_PER_GB": 6, "WRITER_REQUESTS_PER_BLOCK": 50}.items():
         monkeypatch.setattr(overhead, name, value)
     load = overhead.Load(1e6, 1e6, 1e6, 3e6, overhead.count_blocks(10_000), 1e13, fetched_bytes=1e13, remote_out=True)
     one, many = (overhead.estimate_overhead(load, nodes, 128 * nodes) for nodes in (1, 16))
     # A block of 1 GB takes 6 s to write, 10 s to upload and 1 s of requests.
     assert many.busy_s["writers"] == pytest.approx(10_000 * 17 / 32)
-    assert many.added_s["requests"] == one.added_s["requests"] == pytest.approx(1000 / 16)
+    assert many.busy_s["dispatching"] == pytest.approx(one.busy_s["dispatching"] / 16)
+    assert one.busy_s["the driver"] == 0 < many.busy_s["the driver"]
     assert many.added_s["lengths"] < 600 < 3600 < one.added_s["lengths"]
     local = overhead.estimate_overhead(replace(load, fetched_bytes=0, remote_out=False), 1, 128)
-    assert local.added_s["requests"] == local.added_s["transfers"] == local.busy_s["the network"] == 0
+    assert local.added_s["transfers"] == local.busy_s["the network"] == 0
 
 
-@pytest.mark.parametrize(("fetched_gb", "remote_out", "moved_gb"), [(0, False, 0), (0, True, 3), (10, True, 21)])
-def test_an_export_moves_its_clips_three_times_or_its_sources_twice(fetched_gb, remote_out, moved_gb):
-    load = overhead.Load(1, 1, 1, 1, 1, 0, export_bytes=1e9, fetched_bytes=fetched_gb * 1e9, remote_out=remote_out)
+@pytest.mark.parametrize(
+    ("is_precut", "remote_out", "moved_gb"), [(True, False, 10), (True, True, 11), (False, True, 21)]
+)
+def test_an_export_moves_its_clips_once_and_perhaps_its_sources_twice(is_precut, remote_out, moved_gb):
+    load = overhead.Load(1, 1, 1, 1, 1, 0, 1e9, 10e9, remote_out, clips=1, is_precut=is_precut)
     seconds = overhead.estimate_overhead(load, 1, 1).added_s["transfers"]
-    assert seconds * overhead.STREAM_BYTES_PER_S == pytest.approx(moved_gb * 1e9)
+    assert seconds * overhead.STREAM_BYTES_PER_S == pytest.approx(moved_gb * 1e9, rel=1e-3)
+
+
+def test_stills_and_the_files_of_an_export_count_and_no_cluster_removes_the_drivers_part():
+    plain = overhead.Load(1e6, 0, 1e6, 5e6, 1e4, 1e13)
+    full = replace(plain, clips=5e6, is_precut=True).with_stills(20)
+    assert (full.stills, plain.with_stills(20, chosen=2).stills) == (100_000, 40)
+    least_s = {"stills": 100_000 * overhead.DRIVER_S_PER_STILL, "the export's files": 5e6 * overhead.LISTS_S_PER_CLIP}
+    none, one, many = (overhead.estimate_overhead(*each) for each in ((plain, 1, 8), (full, 1, 8), (full, 999, 1e5)))
+    for part, seconds in least_s.items():
+        assert none.added_s[part] == 0 < seconds < many.added_s[part] < one.added_s[part] / 2
 
 
 def test_siglip_counts_for_each_shot_or_sample():
