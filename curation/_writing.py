@@ -62,7 +62,7 @@ def write_block(
     """Write the files of one block, the ledger fragment last.
 
     Samples are fetched one at a time. ``share`` is :func:`with_tokens`, if they borrow face tokens. A ``fresh`` block has no
-    analysis from an earlier attempt.
+    files from an earlier attempt.
     """
     kept = {each.clip.clip_id: each for each in decisions if isinstance(each.outcome, Kept)}
     analyses = {each.clip.clip_id: each._analysis for each in decisions if each._analysis is not None}
@@ -81,6 +81,8 @@ def write_block(
 
     fragment = _table_bytes(_fragment(decisions, run, own, texts))
     with attempts(storage):
+        if not fresh:  # a node may have been lost between its commit and its report
+            ledger_path(folder, part).unlink(missing_ok=True)
         shard = write_layer(folder, part, BASE_LAYER, fetch_samples())
         write_telemetry(folder, part, decisions)
         write_signatures(folder, part, list(list_signatures(decisions).items()))

@@ -42,6 +42,7 @@ from faceloom.errors import UserError
 from faceloom.host._defects import identify_installation
 from faceloom.runtime._dealing.crew import make_deputy
 from faceloom.runtime._dealing.dealer import Dealer
+from faceloom.runtime._pause import get_patiently
 from faceloom.runtime._placing import place
 from faceloom.runtime._service import Service
 from faceloom.runtime.engine import Engine
@@ -123,7 +124,7 @@ class Runner:
         if plan._pieces is not None:
             store_lengths(plan.out, plan._pieces.lengths)
         for block in plan.never_written:
-            ray.get(self.write(block, [], []))
+            get_patiently(partial(self.write, block, [], []))
         self._decide_blocks()
         seal(plan, self._written)
 

@@ -43,6 +43,7 @@ from faceloom.runtime._placing import place
 from faceloom.runtime.failures import _raise_if_of_machine, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
+from faceloom.storage._outage import OutageError
 from faceloom.storage.transfers import attempts
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
@@ -57,6 +58,8 @@ class FaceWork:
     _opened: tuple[LocalSource, StepClock] | None = None
     """The clip that :meth:`allowance_s` opened. :meth:`decide` then need not fetch the file and read its container again."""
 
+    _outage: OutageError | None = None
+    """What opening that clip has met. To try again at once would use up its deadline."""
     _clip: Clip
     """The one that is being decided."""
     _earlier: Earlier | None = None
@@ -100,14 +103,15 @@ class FaceWork:
         """
         clock = StepClock()
         source = self._sources.open(clip)
-        self._opened = source, clock
+        self._opened, self._outage = (source, clock), None
         try:
             path = source.path(clock)
             with clock.step("probe"):
                 probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
             self._with_audio(clip, probed, clock)
             allowed_s = extra_s(clip, probed, self._config) + patience_s(self._config)
-        except Exception:
+        except (Exception, OutageError) as error:
+            self._outage = error if isinstance(error, OutageError) else None
             return clock.wall_s.get("fetch", 0.0)  # decide() gets the same error and reports it
         return clock.wall_s.get("fetch", 0.0) + allowed_s
 
@@ -119,6 +123,8 @@ class FaceWork:
         opened, self._opened = self._opened, None
         if opened is None or opened[0].clip != clip:
             opened = self._sources.open(clip), StepClock()
+        elif self._outage is not None:
+            raise self._outage
         try:
             for decision, draft in self._decide(*opened):
                 yield decision if decision.window else replace(decision, retries=opened[0].retries), draft

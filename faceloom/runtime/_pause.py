@@ -2,7 +2,10 @@
 
 import math
 import time
+from collections.abc import Callable
+from typing import Any
 
+import ray
 from ray.exceptions import RayTaskError
 
 from faceloom.storage._outage import Outage, OutageError
@@ -18,7 +21,7 @@ class Pause:
 
     def __init__(self) -> None:
         self._outage = Outage()
-        self._failed = self._until = -math.inf
+        self._began = self._until = -math.inf
 
     @property
     def is_on(self) -> bool:
@@ -30,15 +33,35 @@ class Pause:
         """0 if work may start."""
         return max(0.0, self._until - time.monotonic())
 
+    def has_met(self, since: float) -> bool:
+        """Whether there was an outage after this time."""
+        return since < self._until
+
     def begin(self, error: BaseException) -> bool:
         """Pause if ``error`` is an outage, and say whether it is. Raises :class:`UserError` after ``storage.wait_s``."""
         if not is_outage(error):
             return False
-        self._failed = time.monotonic()
-        self._until = self._failed + self._outage.note(error)
+        if not self.is_on:
+            self._began = time.monotonic()
+        self._until = time.monotonic() + self._outage.note(error)
         return True
 
     def end(self, since: float = math.inf) -> None:
-        """Work that began at ``since`` has succeeded. That proves nothing if other work has failed meanwhile."""
-        if since > self._failed:
+        """Work that began at ``since`` has succeeded. That proves nothing if it began before the outage."""
+        if since > self._began:
             self._outage.end()
+
+
+def get_patiently(start: Callable[[], ray.ObjectRef]) -> Any:
+    """The result of the task that ``start`` starts. After an outage, it is started again."""
+    pause = Pause()
+    try:
+        while True:
+            try:
+                return ray.get(start())
+            except RayTaskError as error:
+                if not pause.begin(error):
+                    raise
+            time.sleep(pause.left_s)
+    finally:
+        pause.end()

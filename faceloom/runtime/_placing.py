@@ -11,7 +11,9 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 Resources = Mapping[str, float]
 
-_preferred: ContextVar[str | None] = ContextVar("preferred node", default=None)
+_MOST_ASKED = 1024
+"""At a time. The request is made anew whenever a node joins."""
+_preferred: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
 
 
 def list_nodes() -> dict[str, Resources]:
@@ -26,9 +28,9 @@ def can_grow() -> bool:
 
 
 @contextmanager
-def preferring(node: str | None) -> Iterator[None]:
-    """Let :func:`place` prefer ``node`` during the block."""
-    token = _preferred.set(node)
+def preferring(node: str | None, *, insist: bool = False) -> Iterator[None]:
+    """Let :func:`place` prefer ``node`` during the block. With ``insist``, it waits for room there."""
+    token = _preferred.set((node, insist))
     try:
         yield
     finally:
@@ -37,9 +39,12 @@ def preferring(node: str | None) -> Iterator[None]:
 
 def place(remote: Any, **options: Any) -> Any:
     """``remote.options(**options)`` for the preferred node, if there is one. If that is gone or full, Ray takes another."""
-    if (node := _preferred.get()) is not None:
+    node, insist = _preferred.get()
+    if node is not None:
         # Ray Serve places its replicas with the same private argument.
-        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=True, _spill_on_unavailable=True)
+        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(
+            node, soft=True, _spill_on_unavailable=not insist
+        )
     return remote.options(**options) if options else remote
 
 
@@ -64,7 +69,7 @@ class Demand:
             others = dict(needs)
             amounts = {"num_cpus": others.pop("CPU", 0), "num_gpus": others.pop("GPU", 0), "resources": others}
             task = _EMPTY_TASK.options(**amounts, label_selector=elsewhere)
-            self._tasks += [task.remote() for _ in range(count)]
+            self._tasks += [task.remote() for _ in range(min(count, _MOST_ASKED))]
 
     def withdraw(self) -> None:
         """Ask for nothing."""

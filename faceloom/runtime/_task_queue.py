@@ -4,7 +4,8 @@ import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import islice
 from logging import getLogger
 from typing import Any
 
@@ -21,7 +22,7 @@ from faceloom.storage.transfers import StorageConfig, attempts, current
 
 MOST_AT_ONCE = 2048
 _AHEAD = 64
-"""So many more results may wait in the object store for a slow task before them."""
+"""At least so many results may wait in the object store for a slow task before them."""
 _LOOK_S = 5.0
 _WORTH_A_NODE_S = 300.0
 """A new node takes minutes to start. So a step asks for as many CPUs as it could keep busy for this long."""
@@ -36,6 +37,7 @@ class _Task:
     node: str = ""
     since: float = 0.0
     lost_nodes: int = 0
+    tried: Counter[str] = field(default_factory=Counter)
 
 
 class TaskQueue:
@@ -59,17 +61,10 @@ class TaskQueue:
         """Yield the results in order."""
         try:
             self._await_memory()
-            while self._fill():
-                if not self._has_ended(first := self._in_order[0]):
-                    self._wait()
-                    continue
-                try:
-                    result = ray.get(first.call)
-                except RayError as error:
-                    self._recover(first, error)
-                    continue
-                self._pause.end(self._in_order.popleft().since)
-                yield result
+            while (has_room := self._fill()) or self._in_order:
+                self._wait(0 if has_room or self._has_ended(self._in_order[0]) else _LOOK_S)
+                # While the window is full, each result makes room for a task, which should start at once.
+                yield from islice(self._take_results(), None if has_room else 1 + len(self._running) // _AHEAD)
         finally:
             self._pause.end()
             self._demand.withdraw()
@@ -77,6 +72,16 @@ class TaskQueue:
             # No task may write after the caller has given up its lease.
             for call in self._running if ray.is_initialized() else ():
                 ray.cancel(call, force=True)
+
+    def _take_results(self) -> Iterator[Any]:
+        while self._in_order and self._has_ended(first := self._in_order[0]):
+            try:
+                result = ray.get(first.call)
+            except RayError as error:
+                self._recover(first, error)
+                return
+            self._pause.end(self._in_order.popleft().since)
+            yield result
 
     def _await_memory(self) -> None:
         """On a head without CPUs, give an autoscaler time for a node if a task would take more memory than the head has."""
@@ -97,18 +102,19 @@ class TaskQueue:
         return task.call is not None and task.call not in self._running
 
     def _fill(self) -> bool:
-        """Start as many tasks as there is room for. Returns whether any result is still to come."""
+        """Start some tasks, and say whether more may have room. Items can be large, so results are taken in between."""
         if time.monotonic() - self._looked >= _LOOK_S:
             self._follow_cluster()
         at_once = min(MOST_AT_ONCE, sum(self._cpus.values()))
         while len(self._running) < at_once and self._again:
             self._start(self._again.popleft())
-        while len(self._running) < at_once and len(self._in_order) < at_once + _AHEAD:
-            if (task := next(self._new, None)) is None:
-                break
+        for _ in range(_AHEAD):
+            is_full = len(self._running) >= at_once or len(self._in_order) >= at_once + max(at_once, _AHEAD)
+            if is_full or (task := next(self._new, None)) is None:
+                return False
             self._in_order.append(task)
             self._start(task)
-        return bool(self._in_order)
+        return True
 
     def _follow_cluster(self) -> None:
         nodes, self._looked = list_nodes(), time.monotonic()
@@ -125,7 +131,10 @@ class TaskQueue:
 
     def _start(self, task: _Task) -> None:
         _check_held()
-        task.node, task.since = min(self._cpus, key=lambda node: self._busy[node] / self._cpus[node]), time.monotonic()
+        # A node on which tasks fail is the least busy, but a repetition should go elsewhere.
+        task.node = min(self._cpus, key=lambda node: (task.tried[node], self._busy[node] / self._cpus[node]))
+        task.tried[task.node] += 1
+        task.since = time.monotonic()
         memory = min(self._memory_bytes, self._most_bytes)  # a task that fits no node would wait forever
         with preferring(task.node):
             placed = place(_TASK, memory=memory, max_retries=self._retries)
@@ -133,8 +142,8 @@ class TaskQueue:
         self._running[task.call] = task
         self._busy[task.node] += 1
 
-    def _wait(self) -> None:
-        ended, others = ray.wait(list(self._running), timeout=_LOOK_S, fetch_local=False)
+    def _wait(self, seconds: float) -> None:
+        ended, others = ray.wait(list(self._running), timeout=seconds, fetch_local=False)
         if len(others) >= _AHEAD:  # each wait visits them all
             ended += ray.wait(others, num_returns=len(others), timeout=0, fetch_local=False)[0]
         for task in map(self._running.pop, ended):

@@ -240,7 +240,10 @@ class Engine(Generic[ItemT, ResultT]):
         """Do what is due from time to time: check deadlines, follow the cluster, report."""
         for pool in self._pools:
             for worker in pool.overdue(now):
-                self._lost(pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s")
+                if pool._pause.has_met(worker.since):  # the storage may have taken its time
+                    pool.replace(worker, worker.job)
+                else:
+                    self._lost(pool, worker, "DeadlineExceeded", f"it took more than {now - worker.since:.0f} s")
             pool.ask_again()
             pool.release_stranded(now)
         self._staff(now)
@@ -377,6 +380,7 @@ class Engine(Generic[ItemT, ResultT]):
         except RayError as error:
             if pool._pause.begin(error):
                 pool.keep(worker)
+                pool.idle.sort(key=lambda other: other.node != worker.node)  # the next try goes to another node
                 pool.queue.appendleft(job)
             elif lost_object(error):
                 # The node that held the payload is gone; neither the item nor the worker is to blame.

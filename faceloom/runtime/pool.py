@@ -40,6 +40,9 @@ _AHEAD, _AHEAD_PER_WORKER = 4096, 16
 class _CannotStaff(UserError):
     """A pool gets no workers. Other nodes may not have the same fault."""
 
+    seat: str | None = None
+    """The node that was preferred for the last worker."""
+
 
 @dataclass(frozen=True)
 class PoolSpec(Generic[ItemT, ResultT]):
@@ -156,6 +159,7 @@ class Pool(Generic[ItemT, ResultT]):
         self._affinity: Affinity[Job[ItemT, ResultT]] = Affinity(find_kept() if spec.source else {})
         self._pause = Pause()
         self._seats: Mapping[str, int] = {}
+        self._insists = False
         self._given_up: set[str] = set()
         self._failed_starts = 0
         self._lost_starts = 0
@@ -259,7 +263,9 @@ class Pool(Generic[ItemT, ResultT]):
             )
             if self._failed_starts >= _FAILED_STARTS or self._lost_starts >= _LOST_STARTS:
                 if not self.living and not self.starting:
-                    raise _CannotStaff(f"{name} workers cannot start: {reason(error)}") from None
+                    refusal = _CannotStaff(f"{name} workers cannot start: {reason(error)}")
+                    refusal.seat = worker.seat
+                    raise refusal from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
             self.replace(worker, worker.job)
             return
@@ -376,9 +382,13 @@ class Pool(Generic[ItemT, ResultT]):
     def _list_workers(self) -> list[Worker[ItemT, ResultT]]:
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
-    def _reseat(self, seats: Mapping[str, int], *, vacate: bool) -> None:
-        """Have up to so many workers for each node, and always one. With ``vacate``, workers leave the other nodes."""
-        if vacate:
+    def _reseat(self, seats: Mapping[str, int], *, insist: bool) -> None:
+        """Have up to so many workers for each node, and always one. With ``insist``, there are none elsewhere.
+
+        Otherwise a successor may drift to any node with room, because its place is not yet free when it is created.
+        """
+        self._insists = insist
+        if insist:
             self._given_up = self._given_up.union(self._seats).difference(seats)
             self._close(leaving := [worker for worker in self.idle if worker.seat in self._given_up])
             self._kill_idle(leaving)
@@ -455,7 +465,7 @@ class Pool(Generic[ItemT, ResultT]):
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
     def _start(self, job: Job[ItemT, ResultT] | None) -> None:
-        with preferring(seat := self._choose_seat()):
+        with preferring(seat := self._choose_seat(), insist=self._insists):
             actor = self.spec.create()
         worker = Worker(actor, job=job, since=time.monotonic(), seat=seat)
         self.starting[actor.__ray_call__.remote(whereabouts)] = worker

@@ -11,6 +11,7 @@ from random import Random
 from faceloom.errors import UserError
 from faceloom.host._waiting import list_waiting
 from faceloom.runtime._dealing.dealer import Dealer
+from faceloom.runtime._placing import _preferred
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.pool import PoolSpec, Verdict
@@ -38,6 +39,7 @@ class Run:
         self.progress = Progress(items * len(self.blocks))
         self.begun, self.analysed, self.stored, self.sealed = set(), Counter(), {}, []
         self.reopened, self.told, self.outages, self.poison, self.moments = set(), set(), [], set(), [0.0]
+        self.cut_off, self.throttled = set(), 0.0
 
     def go(self, *, deals=True, wait_s=3600.0, report=lambda: None):
         """Run to the end, and check that every block is whole."""
@@ -97,8 +99,9 @@ class Run:
         deputy.progress = Progress(0)
         return deputy
 
-    def _find_outage(self):
-        return any(start <= self.ray.now < end for start, end in self.outages) and fail(OutageError("503"))
+    def _find_outage(self, node):
+        is_away = node in self.cut_off or any(start <= self.ray.now < end for start, end in self.outages)
+        return (is_away or self.ray.random.random() < self.throttled) and fail(OutageError("503"))
 
     def _analyse(self, actor, item, *_):
         def work():
@@ -111,7 +114,7 @@ class Run:
             self.lose([actor.node], 120)
         seconds = _ITEM_S * self.ray.random.uniform(0.5, 1.5)
         drafts = [Ref((*item, part), actor.node) for part in range(_PARTS)]
-        return [self.ray.call(actor, seconds, lambda: self._find_outage() or work()), *drafts]
+        return [self.ray.call(actor, seconds, lambda: self._find_outage(actor.node) or work()), *drafts]
 
     def _finish(self, actor, _item, result, draft):
         def work():
@@ -123,8 +126,9 @@ class Run:
         def work():
             if loss := self.ray.find_loss(payloads):
                 return fail(loss)
-            return self._find_outage() or self.stored.update({block: [each.value for each in payloads]})
+            return self._find_outage(node) or self.stored.update({block: [each.value for each in payloads]})
 
+        node, _ = _preferred.get()
         return self.ray.start_task(5, work)
 
     name = identity = staticmethod(str)

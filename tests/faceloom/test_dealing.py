@@ -50,7 +50,7 @@ def test_lacking_nodes_are_asked_for_and_named(caplog):
     run.ray.later(100, lambda: run.lose(run.nodes[:2], 100))
     for moment in (90, 190, 230):
         run.ray.later(moment, lambda: asked.append(+run.ray.demand))
-    line = "waiting for nodes: the cluster has no room for 8 of 20 face workers and 4 of 10 flow workers"
+    line = "asking for nodes: the cluster has no room for 8 of 20 face workers and 4 of 10 flow workers"
     assert line in run.go().told.intersection(caplog.messages)
     assert asked == [{}, {"CPU": 12, "GPU": 4}, {}]
     assert run.reopened >= run.redone != set()
@@ -79,6 +79,27 @@ def test_an_outage_ends_the_run_after_the_time_that_was_set():
     run.outages.append((100, 7300))
     with attempts(StorageConfig(wait_s=600)), pytest.raises(UserError, match=r"storage\.wait_s, 600 s: 503"):
         run.go()
+
+
+@pytest.mark.parametrize("blocks", [24, 200])
+def test_one_node_without_the_storage_does_not_end_the_run(blocks):
+    run = Run(4, blocks=blocks)
+    run.ray.later(100, lambda: run.cut_off.add(run.nodes[0]))
+    with attempts(StorageConfig(wait_s=1200)):
+        assert len(run.go().reopened) <= 3
+
+
+def test_lasting_throttling_is_not_one_long_outage():
+    run = Run(8, "one pool", blocks=100)
+    run.throttled = 0.2
+    with attempts(StorageConfig(wait_s=200)):
+        assert run.go(deals=False).ray.now > 600
+
+
+def test_a_broken_gpu_node_keeps_no_other_node_from_its_work():
+    run = Run(18, "separate GPUs")
+    run.ray.broken.add(run.nodes[0])
+    assert run.go().ray.driver_calls < 15 * len(run.blocks)
 
 
 def test_crews_write_nothing_while_the_driver_cannot_check_its_lease_and_no_deadline_passes(monkeypatch):

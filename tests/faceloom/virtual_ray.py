@@ -40,6 +40,7 @@ class Actor:
     needs: dict = field(default_factory=dict)
     node: str | None = None
     preferred: str | None = None
+    insists: bool = False
     is_dead: bool = False
     calls: list = field(default_factory=list)
     children: list = field(default_factory=list)
@@ -97,7 +98,8 @@ class VirtualRay:
         self._free[node].clear()
 
     def start_worker(self, needs):
-        actor = self._create(needs, preferred=_placing._preferred.get())
+        preferred, insists = _placing._preferred.get()
+        actor = self._create(needs, preferred=preferred, insists=insists)
         actor.calls.append(started := Ref())
         actor.__ray_call__ = SimpleNamespace(remote=lambda _: started)
         if not self._place(actor):
@@ -105,7 +107,7 @@ class VirtualRay:
         return actor
 
     def start_task(self, seconds, work):
-        node = _placing._preferred.get() or self.driver.node
+        node = _placing._preferred.get()[0] or self.driver.node
         return self.call(self._create({}, node=node), seconds, work)
 
     def call(self, actor, seconds, work):
@@ -246,6 +248,8 @@ class VirtualRay:
             return node not in self.down and all(self._free[node][kind] >= need for kind, need in actor.needs.items())
 
         is_free = actor.preferred and has_room(actor.preferred)
+        if actor.insists and not is_free and actor.preferred not in self._dead:
+            return False
         if not (choices := [actor.preferred] if is_free else list(filter(has_room, nodes or self.totals))):
             return False
         actor.node = self.random.choice(choices)

@@ -147,7 +147,7 @@ class Crew(Engine[Any, Any]):
         self._has_more, self._held_mib, self._nodes = orders.has_more, orders.held_mib, len(orders.share[0])
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
             if seats != pool._seats:
-                pool._reseat(seats, vacate=pool is self._pools[0])
+                pool._reseat(seats, insist=pool is self._pools[0])
         if orders.block is not None:
             if orders.is_redone:
                 self._deputy._reopen(orders.block[0])

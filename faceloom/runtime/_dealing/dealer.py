@@ -51,7 +51,7 @@ _PATIENCE_S = 600.0
 """For a crew to answer, and for any crew to have its workers. The driver then works alone for as long."""
 _STRIKES = 3
 _BARRED_S = 1800.0
-"""A node is left alone this long after its workers could not start, or after three crews in a row have died there."""
+"""A node is left alone this long if workers cannot start or reach the storage there, or if three crews in a row were lost."""
 _CREW: Any = ray.remote(Crew)
 
 
@@ -61,8 +61,9 @@ class _Hand:
 
     home: str
     actor: Any
-    staffed_at: float
     called_at: float = 0.0
+    stuck_s: float = 0.0
+    """Counted in turns, so that the time in which the driver stood still does not count."""
     share: Share = ()
     blocks: dict[int, list[Any]] = field(default_factory=dict)
     last: Report | None = None
@@ -70,6 +71,14 @@ class _Hand:
     @property
     def is_staffed(self) -> bool:
         return self.last is not None and all(self.last.progress.workers.values())
+
+    @property
+    def is_waiting(self) -> bool:
+        return self.last is not None and bool(self.last.waiting)
+
+    @property
+    def is_well(self) -> bool:
+        return self.is_staffed and not self.is_waiting
 
 
 class Dealer(Engine[ItemT, ResultT]):
@@ -129,26 +138,26 @@ class Dealer(Engine[ItemT, ResultT]):
     def _deal(self) -> None:
         """Deal until no block is left, or no crew gets its workers."""
         brief = ray.put(Brief(self._deputy(), self._specs, self._item_mib, self._where, current().config))
-        now = staffed_at = time.monotonic()
-        self._resized = -math.inf
+        now, unstaffed_s, self._resized = time.monotonic(), 0.0, -math.inf
         try:
             while self._deck.count(1) or any(hand.blocks for hand in self._hands.values()):
                 if any(hand.is_staffed for hand in self._hands.values()):
-                    staffed_at = now
+                    unstaffed_s = 0.0
                 if now - self._resized >= _RESIZE_S or not self._hands:
                     self._resized = now
-                    self._relieve_stuck(now, others_work=staffed_at == now)
+                    self._drop_silent(now)
                     self._regroup(brief, now)
-                if not self._hands or now - staffed_at >= min(_PATIENCE_S, self._wait_s):
+                if not self._hands or unstaffed_s >= min(_PATIENCE_S, self._wait_s):
                     return
                 self._give_turns()
                 if now - self._ticked >= _TICK_S:
                     self._ticked = now
-                    self._show_crews(now - staffed_at)
+                    self._show_crews(unstaffed_s)
                 ended, others = _wait_for_any([*self._turns, *self._leaving])
+                unstaffed_s += min(time.monotonic() - now, TURN_S)
                 now = time.monotonic()
                 for call in ended + ray.wait(others, num_returns=len(others), timeout=0)[0] if others else ended:
-                    self._hear(call, now)
+                    self._hear(call)
             self._show_crews(0.0)
         finally:
             self._disband()
@@ -157,17 +166,16 @@ class Dealer(Engine[ItemT, ResultT]):
         """Start the crews that can have blocks and workers, and divide the seats among all."""
         self._survey()
         self._ask_for_lacking()
-        usable = {node: count for node, count in self._seats[0].items() if self._barred_until.get(node, now) <= now}
+        barred = {node for node, until in self._barred_until.items() if now < until}
+        usable, *later = ({node: seats[node] for node in seats if node not in barred} for seats in self._seats)
         blocks = self._deck.count(len(usable)) + sum(bool(hand.blocks) for hand in self._hands.values())
-        wanted = min([blocks, *(sum(later.values()) for later in self._seats[1:])])
+        wanted = min([blocks, *(sum(seats.values()) for seats in later)])
         vacant = sorted(usable.keys() - self._hands.keys(), key=lambda node: (-usable[node], node))
         for node in vacant[: max(0, wanted - len(self._hands))]:
             there = NodeAffinitySchedulingStrategy(node, soft=False)
-            self._hands[node] = _Hand(
-                node, _CREW.options(num_cpus=0, scheduling_strategy=there).remote(brief, node), now
-            )
+            self._hands[node] = _Hand(node, _CREW.options(num_cpus=0, scheduling_strategy=there).remote(brief, node))
         if shares := {home: hand.share for home, hand in self._hands.items()}:
-            for home, share in divide_seats([usable, *self._seats[1:]], shares).items():
+            for home, share in divide_seats([usable, *later], shares).items():
                 self._hands[home].share = share
 
     def _ask_for_lacking(self) -> None:
@@ -175,19 +183,15 @@ class Dealer(Engine[ItemT, ResultT]):
         lacking = [(spec, count) for spec, count in zip(self._specs, counts, strict=True) if count]
         self._demand.ask([(spec.needs, count) for spec, count in lacking if self._deck.count(1)], self._cluster)
         told = " and ".join(f"{count} of {counted(spec.workers, f'{spec.name} worker')}" for spec, count in lacking)
-        shortage = f"waiting for nodes: the cluster has no room for {told}" if lacking else None
+        shortage = f"asking for nodes: the cluster has no room for {told}" if lacking else None
         if shortage and shortage != self._shortage:
             logger.info(shortage)
         set_waiting(self, shortage)
         self._shortage = shortage
 
-    def _relieve_stuck(self, now: float, *, others_work: bool) -> None:
-        silent = [hand for hand in self._turns.values() if now - hand.called_at >= _PATIENCE_S]
-        for hand in list(self._hands.values()):
-            if hand in silent:
-                self._lose(hand, f"it did not respond for {_PATIENCE_S:g} s")
-            elif others_work and hand.blocks and now - hand.staffed_at >= _LOADING_S and not hand.is_staffed:
-                self._lose(hand, f"one of its pools has had no worker for {_LOADING_S:g} s")
+    def _drop_silent(self, now: float) -> None:
+        for hand in [hand for hand in self._turns.values() if now - hand.called_at >= _PATIENCE_S]:
+            self._lose(hand, f"it did not respond for {_PATIENCE_S:g} s")
 
     def _give_turns(self) -> None:
         working = set(self._turns.values())
@@ -204,7 +208,7 @@ class Dealer(Engine[ItemT, ResultT]):
             hand.called_at = time.monotonic()
             self._turns[hand.actor.take_turn.remote(orders)] = hand
 
-    def _hear(self, call: ray.ObjectRef, now: float) -> None:
+    def _hear(self, call: ray.ObjectRef) -> None:
         if call in self._leaving:
             ray.kill(self._leaving.pop(call).actor)
             return
@@ -220,18 +224,28 @@ class Dealer(Engine[ItemT, ResultT]):
             if (own := getLogger(line.name)).isEnabledFor(line.levelno):
                 own.handle(line)
         add_counts(self._progress, hand.last, report)
-        if hand.is_staffed:
-            hand.staffed_at = now
         hand.last = report
         for block, told in report.committed:
             del hand.blocks[block], self._strikes[hand.home]
             self._procedure.committed(block, told)
         if isinstance(report.error, _CannotStaff):
-            self._lose(hand, str(report.error), strikes=_STRIKES)
+            self._lose(hand, str(report.error), broken=report.error.seat or hand.home)
         elif report.error is not None:
             raise report.error
+        else:
+            self._relieve_if_stuck(hand, report)
 
-    def _lose(self, hand: _Hand, told: str, strikes: int = 1) -> None:
+    def _relieve_if_stuck(self, hand: _Hand, report: Report) -> None:
+        """Take the blocks from a crew that lacks workers or its storage, if other nodes may do better."""
+        is_last = len(self._hands) == 1 and len(self._seats[0]) > 1 and hand.is_waiting
+        is_stuck = hand.blocks and not hand.is_well and (is_last or any(each.is_well for each in self._hands.values()))
+        hand.stuck_s = hand.stuck_s + TURN_S if is_stuck and not report.committed else 0.0
+        if hand.is_waiting and hand.stuck_s >= _PATIENCE_S:
+            self._lose(hand, f"it is still {report.waiting[0]}", broken=hand.home)
+        elif not hand.is_waiting and hand.stuck_s >= _LOADING_S:
+            self._lose(hand, f"one of its pools has had no worker for {_LOADING_S:g} s")
+
+    def _lose(self, hand: _Hand, told: str, broken: str | None = None) -> None:
         ray.kill(hand.actor)  # its workers and writers end with it
         again = counted(len(hand.blocks), "block")
         logger.warning("the work of a node was lost: %s; redoing %s", told, again, extra={"node": hand.home})
@@ -240,9 +254,9 @@ class Dealer(Engine[ItemT, ResultT]):
                 self._progress.losses += Counter({f"{pool}: NodeLost": busy})
                 self._progress.retries += Counter({pool: busy})
         self._remove(hand)
-        self._strikes[hand.home] += strikes
-        if self._strikes[hand.home] >= _STRIKES:
-            self._barred_until[hand.home] = time.monotonic() + _BARRED_S
+        self._strikes[hand.home] += 1
+        if broken or self._strikes[hand.home] >= _STRIKES:
+            self._barred_until[broken or hand.home] = time.monotonic() + _BARRED_S
 
     def _remove(self, hand: _Hand) -> _Hand:
         """Forget a crew, and take its blocks back."""
