@@ -1,6 +1,7 @@
 """Reads some columns of a Parquet file. From remote storage, only their bytes are fetched."""
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from io import BytesIO
 from pathlib import Path
@@ -37,12 +38,14 @@ def fetch_columns(path: Path, columns: Collection[str]) -> BinaryIO:
     """A remote file that may be replaced at any time. Of a large one, only ``columns`` can be read. Raises ``OSError``."""
     if str(path).startswith(("http:", "https:")):  # a web server may ignore ranges, or not tell the size
         return BytesIO(read_bytes(path))
-    while len(head := read_range(path, 0, _WHOLE_BYTES)) == _WHOLE_BYTES:
+    if len(head := read_range(path, 0, _WHOLE_BYTES)) < _WHOLE_BYTES:
+        return BytesIO(head)
+    with suppress(OSError, ValueError, pa.ArrowException):  # the ranges may be of different versions
         end = _fetch_tail.__wrapped__(path)
         source: BinaryIO = _fetch(path, columns, *end)
         if end == _fetch_tail.__wrapped__(path):
             return source
-    return BytesIO(head)
+    return BytesIO(read_bytes(path))
 
 
 def _fetch(path: Path, columns: Collection[str] | None, size: int, tail: bytes) -> pa.BufferReader:

@@ -138,3 +138,20 @@ def test_only_the_wanted_columns_of_many_remote_people_are_fetched(tmp_path, s3,
     assert 0 < sum(asked) < table.nbytes / 2
     write_table(root / people.PEOPLE_NAME, table[1000:])
     assert people.read_people(root, ["t0_s"]) == table[1000:].select(["t0_s"])
+
+
+@pytest.mark.parametrize("requests", [2, 3])
+def test_remote_people_may_be_replaced_while_they_are_read(s3, tmp_path, monkeypatch, requests):
+    table = pa.table(dict.fromkeys(("t0_s", "t1_s"), np.random.default_rng(0).random(100_000)))
+    write_table(tmp_path / people.PEOPLE_NAME, table)
+    root, asked, read_range = location(s3.put_folder(tmp_path, "set")), [], column_ranges.read_range
+
+    def read_and_replace(*given):
+        if len(asked) == requests:
+            write_table(root / people.PEOPLE_NAME, table[:30_000])
+        asked.append(given)
+        return read_range(*given)
+
+    monkeypatch.setattr(column_ranges, "_WHOLE_BYTES", 1000)
+    monkeypatch.setattr(column_ranges, "read_range", read_and_replace)
+    assert people.read_people(root, ["t1_s"]) == table[:30_000].select(["t1_s"])
