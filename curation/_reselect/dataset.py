@@ -6,20 +6,15 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
-
-from faceloom.curation._reselect.block import COLUMNS, Block, Question, reselect
+from faceloom.curation._reselect.block import Block, Question, reselect
 from faceloom.curation._reselect.drawing import count_seconds, draw_clips
 from faceloom.curation._reselect.outlook import Foreseen, Outlook
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import committed, manifest_rows
+from faceloom.curation.ledger import committed
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host._counting import counting
 from faceloom.runtime.subprocesses import apart
-from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
@@ -68,18 +63,6 @@ def reselect_dataset(
         for total, (outlook, _) in zip(outlooks, answers, strict=True):
             total.add(outlook)
     return Reselected(outlooks, len(drawn), len(parts), scale)
-
-
-def _drawn(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict[int, pa.Table], float]:
-    """All clips of a few ``parts``, the same every time, and their seconds. A build's suggestions can afford no more."""
-    drawn, seconds = {}, 0.0
-    shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
-    for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):
-        if seconds >= most_s:
-            break
-        drawn[part] = manifest_rows(rows)
-        seconds += pc.sum(drawn[part]["duration_s"]).as_py() or 0.0
-    return drawn, seconds
 
 
 def _answers(dataset: Path, blocks: Sequence[Block], questions: Sequence[Question], workers: int) -> Iterator[Answers]:

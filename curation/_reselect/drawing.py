@@ -47,6 +47,18 @@ def draw_clips(dataset: Path, parts: Sequence[int], most_s: float) -> tuple[dict
     return drawn, round(whole_s / sum(map(count_seconds, drawn.values())), 9)
 
 
+def draw_blocks(dataset: Path, parts: Sequence[int], most_s: float) -> dict[int, pa.Table]:
+    """All clips of random ``parts``, until they have ``most_s`` of footage. A build's suggestions can afford no more."""
+    drawn, seconds = {}, 0.0
+    shuffled = ClipTable(dataset, np.random.default_rng(0).permutation(parts).tolist())
+    for part, rows in shuffled.blocks([*COLUMNS, "duration_s"]):
+        if seconds >= most_s:
+            break
+        drawn[part] = manifest_rows(rows)
+        seconds += count_seconds(drawn[part])
+    return drawn
+
+
 def count_seconds(clips: pa.Table) -> float:
     """The footage of these rows of the ledger."""
     return float(np.nansum(np.asarray(clips["duration_s"], np.float64)))

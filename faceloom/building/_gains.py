@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.curation._reselect.block import Block, Question, Stretch, _seconds, reselect
-from faceloom.curation._reselect.dataset import _drawn
+from faceloom.curation._reselect.drawing import draw_blocks
 from faceloom.curation._reselect.outlook import Outlook
 from faceloom.curation._stretches import LEFTOVER
 from faceloom.curation.ledger import committed
@@ -75,7 +75,7 @@ def estimate_gains(dataset: Path, questions: Sequence[Question], footage_s: floa
     Raises :class:`UserError` if the ledger cannot be read.
     """
     parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
-    clips, _ = _drawn(dataset, parts, _LEDGER_S)
+    clips = draw_blocks(dataset, parts, _LEDGER_S)
     scale = 1.0 if len(clips) == len(parts) else footage_s / sum(map(_count_footage_s, clips.values()))
     losses = [_list_losses(clips, number, each) for number, each in enumerate(questions)]
     rows: defaultdict[tuple[int, int], list[int]] = defaultdict(list)

@@ -3,7 +3,6 @@
 A track's number is its position among the tracks of all blocks, so it stays when blocks are added.
 """
 
-import hashlib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -18,6 +17,7 @@ from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.codes import codes
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.sources import hash_texts
 from faceloom.shards._matching.copies import Alignment, Ints, find_alignments, to_array
 from faceloom.shards._matching.exchange import Addressed, Parcel, address, receive, remove_parcels, send
 from faceloom.shards._matching.stripes import Stripes
@@ -138,14 +138,10 @@ class Search:
 
 
 def _outline(tracks: pa.Table, replaced: Replaced) -> pa.Table:
-    hashes = {"source": _hash_texts(name_sources(tracks)), "clip": _hash_texts(tracks["clip_id"])}
+    texts = {"source": name_sources(tracks), "clip": tracks["clip_id"]}
+    hashes = {name: hash_texts(each.unique())[codes(each)] for name, each in texts.items()}
     same = {name: tracks[name] for name in ("part", "start_s", "looks")}
     return pa.table({**same, **hashes, "replaced": replaced.among(tracks)})
-
-
-def _hash_texts(texts: pa.ChunkedArray) -> Ints:
-    digests = (hashlib.blake2b(text.encode(), digest_size=8).digest() for text in texts.unique().to_pylist())
-    return np.frombuffer(b"".join(digests), "<i8")[codes(texts)]
 
 
 def _fetch(root: Path, catalogue: Catalogue, job: tuple[range, Ints, pa.Table]) -> Addressed:
