@@ -1,4 +1,4 @@
-"""The file system behind the paths of an object store. Every request passes here, also those of ``exists`` and ``glob``."""
+"""The file system behind the paths of an object store. It guards the methods that Faceloom uses, even ``exists``."""
 
 import math
 import threading

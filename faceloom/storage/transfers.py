@@ -13,9 +13,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import cache, partial
+from functools import cache
 from logging import getLogger
 from pathlib import Path
+from time import monotonic
 from typing import Any, Protocol, TypeVar, cast
 
 from fsspec.callbacks import Callback  # type: ignore[import-untyped]
@@ -32,9 +33,8 @@ T = TypeVar("T")
 
 _FIRST_WAIT_S = 1.0
 _LONGEST_WAIT_S = 60.0
-_OUTAGE_TRIES = 4
-"""After so many, an outage is waited for. More would use up a clip's deadline."""
-_PAGE_KEYS = 1000
+_OUTAGE_TRIES, _OUTAGE_S = 4, 30.0
+"""After so many tries or seconds, an outage is waited for. More would use up a clip's deadline."""
 
 
 class StorageConfig(Section):
@@ -74,7 +74,7 @@ class Attempts:
 
     def _repeat(self, what: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
         """As :meth:`run`, but errors stay as they are. Tries during an outage do not count against the object."""
-        failed = in_outage = 0
+        failed, in_outage, until = 0, 0, monotonic() + _OUTAGE_S
         paused: _Request | None = None
         token = _is_repeated.set(True)
         try:
@@ -86,7 +86,7 @@ class Attempts:
                     can_wait = request is not None and request.can_wait()
                     if request and can_wait and request.is_outage(error):
                         in_outage += 1
-                        if in_outage < (most := min(self.config.tries, _OUTAGE_TRIES)):
+                        if in_outage < (most := min(self.config.tries, _OUTAGE_TRIES)) and monotonic() < until:
                             self._back_off(what, error, in_outage, most)
                         else:
                             (paused := request).pause(what, error)
@@ -182,22 +182,12 @@ def listing(folder: Path) -> list[dict[str, Any]]:
 
 
 def _walk(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The key and the entry of each file below a remote folder. S3 gives them page by page, so they need no memory."""
+    """The key and the entry of each file below a remote folder."""
     if member := _as_member(folder):
         yield from ((each["name"], each) for each in member.walk_files())
         return
     system, key = _split(folder)
-    if "s3" not in system.protocol:
-        yield from system.find(key, detail=True).items()
-        return
-    bucket, _, prefix = f"{key.rstrip('/')}/".partition("/")
-    ask = partial(system.call_s3, "list_objects_v2", Bucket=bucket, Prefix=prefix, MaxKeys=_PAGE_KEYS, **system.req_kw)
-    while True:
-        page = current().run(f"listing {folder}", ask)
-        yield from ((f"{bucket}/{each['Key']}", each) for each in page.get("Contents", ()))
-        if not page.get("IsTruncated"):
-            return
-        ask = partial(ask, ContinuationToken=page["NextContinuationToken"])
+    yield from system.find(key, detail=True).items()
 
 
 @cache

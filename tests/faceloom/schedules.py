@@ -39,7 +39,7 @@ class Run:
         self.progress = Progress(items * len(self.blocks))
         self.begun, self.analysed, self.stored, self.sealed = set(), Counter(), {}, []
         self.reopened, self.told, self.outages, self.poison, self.moments = set(), set(), [], set(), [0.0]
-        self.cut_off, self.throttled = set(), 0.0
+        self.cut_off, self.throttled, self.hangs = set(), 0.0, False
 
     def go(self, *, deals=True, wait_s=3600.0, report=lambda: None):
         """Run to the end, and check that every block is whole."""
@@ -113,6 +113,8 @@ class Run:
         if item in self.poison and actor.node not in self.ray.down:
             self.lose([actor.node], 120)
         seconds = _ITEM_S * self.ray.random.uniform(0.5, 1.5)
+        if self.hangs and item[1] % 2 and self._find_outage(actor.node):
+            seconds = 9999
         drafts = [Ref((*item, part), actor.node) for part in range(_PARTS)]
         return [self.ray.call(actor, seconds, lambda: self._find_outage(actor.node) or work()), *drafts]
 

@@ -69,6 +69,7 @@ def test_a_run_without_nodes_ends_after_its_wait_and_says_why():
 def test_an_outage_of_hours_is_waited_out_and_blames_no_item(deals):
     run = Run(2)
     run.outages.append((100, 7300))
+    run.hangs = True  # half of the calls, beyond their deadline
     assert "waiting for the storage: 503" in run.go(deals=deals).told
     assert not run.progress.losses
     assert not run.redone

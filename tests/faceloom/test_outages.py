@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import asdict
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -102,6 +103,12 @@ def test_every_way_to_ask_waits_and_gets_the_true_answer(s3, root, fault):
                 assert ask() == answer
             assert ("renew the credentials" in said[0]) == (fault is EXPIRED)
     assert s3.objects("set/")["c"] == b"c"
+
+
+def test_slow_tries_are_not_repeated_before_the_pause(s3, root, monkeypatch):
+    monkeypatch.setattr(transfers, "monotonic", count(0, 90).__next__)
+    with running(root), attempts(StorageConfig()) as made, outage(s3, AWAY):
+        assert (read_bytes(root / "a"), made.retries) == (b"a", 0)
 
 
 def test_the_end_of_the_wait_passes_every_handler(s3, root):

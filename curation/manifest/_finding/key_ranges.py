@@ -17,6 +17,7 @@ from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.storage import transfers
 from faceloom.storage.location import location
 
+_PAGE_KEYS = 1000
 _PAGES = 16
 """So many are read by the driver, and then by each task."""
 _MOST_CUTS = 256
@@ -109,7 +110,7 @@ class Keys:
     def _read_pages(self, **asked: Any) -> Iterator[Page]:
         folder: Any = location(f"{self.root}/")
         bucket, _, prefix = f"{folder.path.rstrip('/')}/".partition("/")
-        asked = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": transfers._PAGE_KEYS, **folder.fs.req_kw, **asked}
+        asked = {"Bucket": bucket, "Prefix": prefix, "MaxKeys": _PAGE_KEYS, **folder.fs.req_kw, **asked}
         asked |= {"Delimiter": "/"} if self.flat else {}
         start = {"StartAfter": prefix + asked.pop("StartAfter")} if "StartAfter" in asked else {}
         while True:

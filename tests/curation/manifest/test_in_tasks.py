@@ -19,7 +19,6 @@ from faceloom.curation.manifest import _survey
 from faceloom.curation.manifest._finding import answers, key_ranges
 from faceloom.curation.manifest._survey import Survey
 from faceloom.curation.manifest.clips import Clip
-from faceloom.storage import transfers
 from faceloom.storage._archives import parts, scouting
 from faceloom.storage._archives.index import read_index
 from faceloom.storage.location import location
@@ -57,7 +56,7 @@ def cluster(monkeypatch, tmp_path):
 
 @pytest.fixture
 def keys(monkeypatch):
-    monkeypatch.setattr(transfers, "_PAGE_KEYS", 10)
+    monkeypatch.setattr(key_ranges, "_PAGE_KEYS", 10)
     monkeypatch.setattr(key_ranges, "_PAGES", 3)
     with s3_keys.make_server(keys := []) as server:
         Thread(target=server.serve_forever, args=[0.01]).start()

@@ -9,11 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.curation.footage import containers
+from faceloom.curation.manifest._finding import key_ranges
 from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
 from faceloom.host._counting import showing_counts
-from faceloom.storage import transfers
 from faceloom.storage.location import location
 from tests.curation.manifest.adapters.trees import Listed, listed
 from tests.s3 import BUCKET, Endpoint
@@ -240,7 +240,7 @@ def test_what_lies_behind_a_url_is_listed_as_a_folder_is(s3: Endpoint):
 
 
 def test_a_url_is_listed_once_and_counted_page_by_page(s3: Endpoint, monkeypatch):
-    monkeypatch.setattr(transfers, "_PAGE_KEYS", 2)
+    monkeypatch.setattr(key_ranges, "_PAGE_KEYS", 2)
     monkeypatch.delattr("s3fs.S3FileSystem._lsdir")
     names, client, requests = [f"{number} +%41.mp4" for number in range(5)], s3.client(), []
     for name in names:
