@@ -26,6 +26,7 @@ from faceloom.shards.reader import ShardedDataset
 start = time.monotonic()
 assert len(ShardedDataset(sys.argv[1], ["meta.json"], leave_out=True))
 print(time.monotonic() - start)"""
+_FEWEST = 100_000
 _BY_BLOCK = "--by-block", "--block-videos=200"
 
 
@@ -39,6 +40,8 @@ def main() -> None:
     parser.add_argument("--for", dest="target")
     parser.add_argument("--stills", type=int)
     given = parser.parse_args()
+    if min(given.samples) < _FEWEST:
+        parser.error(f"--samples: below {_FEWEST}, the driver does the work of the tasks, which would hide its growth")
     folder, export = given.folder, [f"--for={given.target}"] * bool(given.target)
     small, large = (_build(folder / str(size), "first", size, *_BY_BLOCK, *export) for size in sorted(given.samples))
     _grow(folder / str(min(given.samples)), min(given.samples), *_BY_BLOCK, *export)
