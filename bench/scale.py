@@ -5,7 +5,7 @@
 The real ``build`` runs with stand-ins for the analysis. A build of ``--calls`` samples goes through the engine, on a head and
 two nodes, and only it takes stills. The builds of ``--samples`` decide a block per task, and their difference gives the costs
 of a sample. The smaller runs again with nothing new, and with 1 % more videos. Requests are counted in small real builds,
-and ``bench.scale_audit`` runs last. FOLDER needs 25 GB, and keeps each measurement, so the same command resumes.
+and ``bench.scale_audit`` runs last. FOLDER needs 30 GB, and keeps each measurement, so the same command resumes.
 
 Each video gives three tiny samples, and one video in 14 is a copy. The mock S3 has 20 ms of delay.
 """
@@ -26,6 +26,9 @@ from faceloom.shards.reader import ShardedDataset
 start = time.monotonic()
 assert len(ShardedDataset(sys.argv[1], ["meta.json"], leave_out=True))
 print(time.monotonic() - start)"""
+_LANES = """import pathlib, sys
+from faceloom.building._stills.needs import Cast
+print(Cast(pathlib.Path(sys.argv[1]), 0).people.nbytes / 2**20)"""
 _FEWEST = 100_000
 _BY_BLOCK = "--by-block", "--block-videos=200"
 
@@ -53,6 +56,7 @@ def main() -> None:
     requests = _measure(folder / "requests.json", "-m", "bench.scale_requests", "--blocks", *given.blocks)
     for name, counts in requests.items():
         print(f"{name}: {sum(counts.values()):g} requests per block: {counts}")
+    large["lanes_mib"] = _measure(folder / "lanes.json", "-c", _LANES, folder / f"{max(given.samples)}/out/dataset")
     print(*project(small, large, dealt, requests["build"], given.target, given.stills), sep="\n", flush=True)
     print(_measure(folder / "audit.json", "-m", "bench.scale_audit", "--keep", folder / "audit"))
 

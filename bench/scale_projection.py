@@ -90,11 +90,13 @@ def _project_time(request: Request, hours: int, nodes: int) -> Generator[str, No
 
 
 def _project_mib(small: Run, large: Run, load: overhead.Load) -> float:
-    """The peak grows with the files until curation ends, and beyond that with the samples."""
+    """The peak grows with the files until curation ends, and beyond that with the samples.
+
+    In small builds, fixed buffers hide the latter. So it counts at least as the largest table: the lanes, for stills.
+    """
     early, late = (
         (pick(large["peak_mib"]) - pick(small["peak_mib"])) / (large["samples"] - small["samples"])
         for pick in (lambda peaks: peaks["engine"], lambda peaks: max(peaks.values()))
     )
-    return (
-        max(large["peak_mib"].values()) + early * SAMPLES_PER_VIDEO * load.files + max(0, late - early) * load.samples
-    )
+    sample_mib = max(late - early, large["lanes_mib"] / large["samples"])
+    return max(large["peak_mib"].values()) + early * SAMPLES_PER_VIDEO * load.files + sample_mib * load.samples
