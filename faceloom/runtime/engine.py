@@ -270,6 +270,9 @@ class Engine(Generic[ItemT, ResultT]):
         """Adjust the number of workers when nodes have joined or left."""
         resources, self._nodes = ray.cluster_resources(), _count_nodes()
         before, self._resources = self._resources, resources
+        for spec in self._specs:  # on a new node, workers need their time to start
+            if any(before.get(kind, 0.0) < amount <= resources.get(kind, 0.0) for kind, amount in spec.needs.items()):
+                self._starved.pop(spec.name, None)
         kinds = {kind for spec in self._specs for kind in spec.needs}
         if self._sizes is None or all(resources.get(kind, 0.0) == before.get(kind, 0.0) for kind in kinds):
             return
@@ -296,7 +299,7 @@ class Engine(Generic[ItemT, ResultT]):
                 self._starved.pop(name, None)
                 continue
             since = self._starved.setdefault(name, now)
-            lacking = self._lacking(pool.spec.needs)
+            lacking = self._lacking(pool)
             told = pool.gpus.fault or lacking or _LOADING
             if pool.gpus.fault or lacking or now - since >= _SLOW_START_S:
                 self._say_waiting(name, told, before)
@@ -317,10 +320,10 @@ class Engine(Generic[ItemT, ResultT]):
         if told != before.get(pool):
             logger.info("no %s worker yet: %s", pool, told, extra={"stage": pool})
 
-    def _lacking(self, needs: Mapping[str, float]) -> str | None:
-        """Say which resource is too scarce for all workers, including those that are starting. None if there is enough."""
-        asked = self._asked([pool.size for pool in self._pools])
-        for kind, amount in needs.items():
+    def _lacking(self, starved: Pool[ItemT, ResultT]) -> str | None:
+        """Say which resource is too scarce for one worker beside those of the other pools. None if there is enough."""
+        asked = self._asked([1 if pool is starved else pool.size for pool in self._pools])
+        for kind, amount in starved.spec.needs.items():
             total = self._resources.get(kind, 0.0)
             if total < amount:
                 return f"it needs {amount:g} {kind}, but the cluster has {total:g}"

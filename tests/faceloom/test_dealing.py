@@ -44,6 +44,14 @@ def test_lost_work_does_not_wait_for_nodes_that_never_return(deals):
     assert run.go(deals=deals).longest_idle_s < 60
 
 
+def test_no_pool_is_shrunk_for_workers_that_are_only_starting_on_new_nodes():
+    run, flow = Run(5, "separate GPUs"), []
+    run.ray.later(100, lambda: (run.lose(run.nodes[:3], 400), run.lose(run.nodes[3:])))
+    run.ray.later(700, lambda: flow.append(run.progress.workers["flow"]))
+    run.go(deals=False)
+    assert flow == [16]
+
+
 def test_lacking_nodes_are_asked_for_and_named(caplog):
     caplog.set_level("INFO", "faceloom")
     run, asked = Run(5), []
