@@ -106,16 +106,19 @@ def audio_beside(video: Path) -> tuple[str, ...]:
     except (OSError, NotImplementedError):  # a web server need not list its files
         return ()
     return tuple(
-        name
-        for name in names
-        if is_audio(name) or (name.lower().endswith((".webm", ".mp4")) and _Name.of(name).says_audio)
+        name for name in names if is_audio(name) or (name.lower().endswith((".webm", ".mp4")) and _says_audio(name))
     )
+
+
+def _says_audio(path: str) -> bool:
+    folded = path.casefold()  # few names have a format or this role, and taking one apart is slow
+    return (".f" in folded or "audio" in folded) and _Name.of(path).says_audio
 
 
 def pairs_of(videos: Sequence[str], audio_files: Iterable[str]) -> Pairs:
     """The pairs among these relative paths. A file with the suffix of a video is audio if the rest of its name says so."""
     by_base: defaultdict[str, list[tuple[str, _Name]]] = defaultdict(list)
-    marked = {video for video in videos if _Name.of(video).says_audio}
+    marked = {video for video in videos if _says_audio(video)}
     for path in sorted({*audio_files, *marked}):
         name = _Name.of(path)
         by_base[name.base].append((path, name))

@@ -1,6 +1,7 @@
 """Finds files that have the same bytes as an earlier one, and reads no more of them than necessary."""
 
 import hashlib
+import os
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -36,8 +37,9 @@ def file_size(path: str) -> int:
         return 0
     if _is_url(path):
         return 0 if "://" in path else max(current_survey().stamp(path)[0], 0)
+    is_plain = "://" not in path and not path.endswith(("/", "."))
     try:
-        status = location(path).stat()
+        status = os.stat(path if is_plain else location(path))  # noqa: PTH116 - a Path is slow
     except OSError:
         return 0
     return status.st_size if S_ISREG(status.st_mode) else 0
