@@ -384,6 +384,11 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     if config is None:
         return _face_and_flow(run, resources, config)
     measure = _measure_workers(config, resources)
+    if not has_networks(config):
+        if run.face.workers:
+            return PoolSizes(run.face.workers, 0, measure)
+        if not resources.get("CPU"):
+            raise UserError("the cluster has 0 CPU; add nodes, or set run.face.workers to wait for nodes to join")
     taken = {"GPU": measure * run.measure.gpus, "memory": measure * measure_gib(config) * 2**30}
     left = {kind: max(0.0, amount - taken.get(kind, 0.0)) for kind, amount in resources.items()}
     sizes = _face_and_flow(run, left, config)

@@ -166,3 +166,10 @@ def test_whisper_stays_on_cpus_if_the_gpu_will_not_do_or_is_not_wanted(gpu, over
 def test_a_measure_pool_without_room_is_refused():
     with pytest.raises(UserError, match=r"needs 0\.25 GPU in all, but the cluster has 0; lower run\.measure"):
         chosen(Hardware([node(16, 45)]), "run.measure.gpus=0.25", target="ltx2")
+
+
+def test_without_networks_only_face_workers_are_waited_for():
+    sizes = chosen(Hardware([]), "run.face.workers=64", target="musubi")[1]
+    assert (sizes.face, sizes.flow) == (64, 0)
+    with pytest.raises(UserError, match=r"0 CPU; add nodes, or set run\.face\.workers to wait"):
+        chosen(Hardware([]), target="musubi")
