@@ -14,24 +14,24 @@ from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.storage import _CONNECTIONS
 
 # Measured CPU seconds. `python -m bench.scale` prints most of them.
-PLAN_S_PER_FILE = 0.0001
+PLAN_S_PER_FILE = 0.00011
 """In the driver: listing and planning."""
 REMOTE_LISTING_S_PER_FILE = 0.00028
 LENGTH_S_PER_FILE, REMOTE_LENGTH_S_PER_FILE = 0.003, 0.012
 DISPATCH_S_PER_CALL = 0.0027
 """In the engine of a node. Each piece and each sample is a call."""
-DEALING_S_PER_BLOCK = 0.026
+DEALING_S_PER_BLOCK = 0.057
 WRITER_S_PER_GB = 6.1
-CLOSING_S_PER_SAMPLE = 0.00007
+CLOSING_S_PER_SAMPLE = 0.000057
 """After curation, in one process at a time."""
-PEOPLE_S_PER_SAMPLE = 0.00012
-TASKS_S_PER_SAMPLE = 0.00033
+PEOPLE_S_PER_SAMPLE = 0.00013
+TASKS_S_PER_SAMPLE = 0.00027
 """After curation, in tasks: the search for people, and all else."""
 COPIES_S_PER_PAIR = 5.5e-12
 """Hashes also meet by chance, which grows with the square of the samples."""
-LISTS_S_PER_CLIP = 0.000025
+LISTS_S_PER_CLIP = 0.00002
 """In the driver, for an export."""
-PLACING_S_PER_CLIP, REMOTE_PLACING_S_PER_CLIP = 0.00067, 0.015
+PLACING_S_PER_CLIP, REMOTE_PLACING_S_PER_CLIP = 0.0007, 0.015
 DRIVER_S_PER_STILL, STILLS_S_PER_LANE, STILLS_S_PER_TRY = 0.003, 0.053, 0.6
 
 # How many tasks a step keeps busy.
