@@ -229,7 +229,8 @@ def test_where_nothing_can_be_locked_a_taker_gives_way_to_one_that_wrote_after_i
 
 
 def test_a_taker_waits_while_another_has_the_folder_locked(path: Path) -> None:
-    taker = threading.Thread(target=lambda: Lease(path, "curate", renew_s=1000).__enter__())
+    lease = Lease(path, "curate", renew_s=1000)
+    taker = threading.Thread(target=lease.__enter__)
     folder = os.open(path.parent, os.O_RDONLY)
     try:
         fcntl.flock(folder, fcntl.LOCK_EX)
@@ -240,6 +241,7 @@ def test_a_taker_waits_while_another_has_the_folder_locked(path: Path) -> None:
         os.close(folder)
         taker.join()
     assert path.exists()
+    lease.__exit__(None, None, None)  # or later tests in this process would check it
 
 
 def test_a_driver_that_found_no_lease_a_moment_ago_does_not_replace_one(anywhere: Path) -> None:

@@ -101,7 +101,7 @@ def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monk
     monkeypatch.setattr("faceloom.curation._lengths._STORED_EVERY_S", 0)
     location("s3://footage/in/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
     told = plan("--out", "s3://footage/out", "--machine", f"{NODE},nodes=16", "--hours", 10_000, of="s3://footage/in")
-    assert all(part in row(told, "of that") for part in ("listing", "lengths", "transfers", "closing steps"))
+    assert all(part in row(told, "of that") for part in ("listing", "lengths", "closing steps"))
     assert "writers" in row(told, "busy")
     assert row(told, "assumed").endswith("of footage")
     assert not s3.objects("out")

@@ -77,6 +77,7 @@ def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     assert one.busy_s["the driver"] == 0 < many.busy_s["the driver"]
     assert many.added_s["lengths"] < 600 < 3600 < one.added_s["lengths"]
     local = overhead.estimate_overhead(replace(load, fetched_bytes=0, remote_out=False), 1, 128)
+    assert local.added_s["closing steps"] < one.added_s["closing steps"]
     assert local.added_s["transfers"] == local.busy_s["the network"] == 0
 
 
