@@ -20,7 +20,7 @@ from faceloom.runtime._affinity import Affinity
 from faceloom.runtime._gpus import GpuHealth, GpuPlace, whereabouts
 from faceloom.runtime._keepers import find_kept
 from faceloom.runtime._pause import Pause
-from faceloom.runtime._placing import preferring
+from faceloom.runtime._placing import list_nodes, preferring
 from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
@@ -160,7 +160,6 @@ class Pool(Generic[ItemT, ResultT]):
         self._pause = Pause()
         self._seats: Mapping[str, int] = {}
         self._insists = False
-        self._given_up: set[str] = set()
         self._failed_starts = 0
         self._lost_starts = 0
         self._failures_in_row = 0
@@ -307,7 +306,7 @@ class Pool(Generic[ItemT, ResultT]):
     def keep(self, worker: Worker[ItemT, ResultT]) -> None:
         """Let a worker wait for its next job, or stop it if the pool has enough workers."""
         worker.job, worker.payloads = None, []
-        if self.size < self.target and worker.seat not in self._given_up:
+        if self.size < self.target and not self._must_leave(worker):
             self.idle.append(worker)
         else:
             self._close([worker])
@@ -387,13 +386,13 @@ class Pool(Generic[ItemT, ResultT]):
 
         Otherwise a successor may drift to any node with room, because its place is not yet free when it is created.
         """
-        self._insists = insist
-        if insist:
-            self._given_up = self._given_up.union(self._seats).difference(seats)
-            self._close(leaving := [worker for worker in self.idle if worker.seat in self._given_up])
-            self._kill_idle(leaving)
-        self._seats = seats
+        self._seats, self._insists = seats, insist
+        self._close(leaving := list(filter(self._must_leave, self.idle)))
+        self._kill_idle(leaving)
         self.resize(sum(seats.values()))
+
+    def _must_leave(self, worker: Worker[ItemT, ResultT]) -> bool:
+        return self._insists and worker.seat not in self._seats
 
     def _kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
         for worker in workers:
@@ -442,7 +441,7 @@ class Pool(Generic[ItemT, ResultT]):
     def _bench(self, worker: Worker[ItemT, ResultT]) -> None:
         """Let ``worker`` occupy its bad GPU. Raises :class:`UserError` if no GPU is left."""
         self._benched.append(worker)
-        gpus = {node["NodeID"]: node["Resources"].get("GPU", 0.0) for node in ray.nodes() if node["Alive"]}
+        gpus = {node: has.get("GPU", 0.0) for node, has in list_nodes().items()}
         bad = {each.gpu for each in self._benched if each.node in gpus and self.gpus.is_bad(each.gpu)}
         if not self.living and sum(len(gpu.ids) for gpu in bad if gpu) >= sum(gpus.values()):
             raise _CannotStaff(
