@@ -6,6 +6,7 @@ from dataclasses import replace
 from pydantic import Field
 
 from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation.exports._control import with_control
 from faceloom.curation.exports._frames import Lengths
 from faceloom.curation.exports._references.voices import with_voices
 from faceloom.curation.exports.targets import Target, target_of
@@ -48,6 +49,8 @@ class ExportRecord(SealedRecord):
     """Whether reference images and voices may be from any part, and ``outcomes/`` says where they are from."""
     voice_references: bool = Field(False, exclude_if=lambda voice_references: not voice_references)
     """Whether clips come with their person's voice from another clip."""
+    control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
+    """The words of ``--control``."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
     """So many digits at the start of a clip's id name the subfolder of its files."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
@@ -90,6 +93,7 @@ class ExportRecord(SealedRecord):
         """What the trainer reads."""
         target = target_of(self.trainer, self.fps)
         target = with_voices(target) if self.voice_references else target
+        target = with_control(self.trainer, target, self.control)
         silent = target.together and self.crops is None
         return replace(
             target, skeleton=self.skeleton, track=None if silent else target.track, _digits=self.subfolder_digits

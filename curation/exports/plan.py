@@ -1,7 +1,7 @@
 """Plans an export: which clips, for which trainer, and what an earlier run has already done."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -14,6 +14,7 @@ from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
 from faceloom.curation.exports._chosen import Choice, select
+from faceloom.curation.exports._control import parse_control, with_control
 from faceloom.curation.exports._edits import is_moved
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
 from faceloom.curation.exports._recaptioning import captions_for
@@ -208,6 +209,7 @@ def prepare(
     selection: Selection | None = None,
     other_voices: bool = False,
     voice_references: bool = False,
+    control: str | Sequence[str] | None = None,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. An existing one follows takedowns, drops and captions.
 
@@ -216,11 +218,13 @@ def prepare(
     of the same export. ``where`` is a SQL condition on the columns of the ledger; only clips that meet it are exported.
     ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
     stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
-    With ``voice_references``, each clip comes with its person's voice from another clip.
+    With ``voice_references``, each clip comes with its person's voice from another clip. ``control`` names the videos that
+    are drawn from each clip's landmarks.
     """
     dataset, out = find_dataset(dataset), location(out)
     pairs = None if pairs is None else location(pairs)
-    target = target_of(trainer, fps)
+    control = parse_control(control)
+    target = with_control(trainer, target_of(trainer, fps), control)
     refuse_unpaired(trainer, target, pairs)
     base = DatasetRecord.load_complete(dataset)
     drivers = Drivers(pairs) if target.paired and pairs is not None else None
@@ -237,7 +241,7 @@ def prepare(
     if not caption.strip():
         raise UserError("--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text")
     record = ExportRecord(dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps)._following(base)
-    record = record.model_copy(update={"shorter": lengths[:-1], "where": where})
+    record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
     record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
     references = voice_references or ("reference" in target.parts and has_people(dataset))
@@ -443,6 +447,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             where += " with --other-voices" if before.other_voices else " without --other-voices"
         if before.voice_references != record.voice_references:
             where += f" with {OPTION}" if before.voice_references else f" without {OPTION}"
+        if before.control != record.control:
+            where += f" with --control {','.join(before.control)}" if before.control else " without --control"
         raise UserError(
             f"{out} holds another export: {in_words(before.lengths)} frames for {before.trainer}{shape}{where}, or of "
             "another state of the dataset; choose another --out"

@@ -48,7 +48,10 @@ from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.transfers import current
 
-Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice"]
+Part = Literal[
+    "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
+    "control", "face_mask", "lip_mask", "landmarks",
+]  # fmt: skip
 """What a model reads of a clip.
 
 - ``face``: a video of the face alone, 512×512
@@ -59,6 +62,9 @@ Part = Literal["video", "caption", "face", "pose", "points", "reference", "sound
 - ``driver``: a video of somebody else who moves in the same way at the same time
 - ``driver_caption``: what that shows. Nobody has said it, so it is :data:`CAPTION`
 - ``voice``: the person's speech in another clip, at the rate of the video's track
+- ``control``: a video of the face's landmarks, drawn as in the paper
+- ``face_mask``, ``lip_mask``: videos that are white inside the face or the lips, and black elsewhere
+- ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
 """
 
 TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
@@ -324,7 +330,7 @@ class Target:
     def file(self, part: Part, clip_id: str) -> str:
         """The path in the export of a clip's file."""
         endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
-        endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy"}
+        endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
         beside = self.together or part in ("video", "caption")
         subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
         return f"{self.folder if beside else part}/{subfolder}{clip_id}{endings.get(part, '.mp4')}"

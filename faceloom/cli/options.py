@@ -141,6 +141,15 @@ OtherVoices = Annotated[
         help="Give a model that trains on audio also the clips of listeners, and of people who speak at once.",
     ),
 ]
+Control = Annotated[
+    str | None,
+    typer.Option(
+        "--control",
+        metavar="KIND",
+        help="Add a control video to each clip: `landmarks` draws the face's expression. Also face-mask and lip-mask, for "
+        "trainers that read masks. Separate several with commas.",
+    ),
+]
 VoiceReferences = Annotated[
     bool,
     typer.Option(

@@ -11,6 +11,7 @@ from faceloom.cli.answers import note_idle, print_json, text_console
 from faceloom.cli.options import (
     TRAINERS,
     AsJson,
+    Control,
     DatasetFolder,
     Framing,
     MaxPerPerson,
@@ -266,6 +267,7 @@ def shards_export(
         list[str] | None,
         typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a setting of remote storage, as in a build."),
     ] = None,
+    control: Control = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -326,6 +328,7 @@ def shards_export(
             selection,
             other_voices,
             voice_references,
+            control,
         )
         if not _finish_without_cutting(plan):
             resources = connect(address)
