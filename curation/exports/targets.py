@@ -69,6 +69,8 @@ Part = Literal[
 
 TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
 """The parts that are no files."""
+_DRAWN: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
+"""The videos of ``--control``."""
 
 BLACK = "black.mp4"
 ASIDE = "dropped"
@@ -331,6 +333,8 @@ class Target:
         """The path in the export of a clip's file."""
         endings = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
         endings |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
+        if self.together and part in _DRAWN:
+            endings[part] = f".{part}.mp4"
         beside = self.together or part in ("video", "caption")
         subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
         return f"{self.folder if beside else part}/{subfolder}{clip_id}{endings.get(part, '.mp4')}"
