@@ -13,7 +13,7 @@ import numpy as np
 
 from faceloom.landmarks._wide_slopes import with_wide_slopes
 from faceloom.landmarks.litert import Detector, load, warp
-from faceloom.landmarks.record import POINTS
+from faceloom.landmarks.record import BLENDSHAPES, POINTS
 from faceloom.storage.location import AnyPath, location
 
 MIN_CONFIDENCE = 0.5
@@ -77,12 +77,12 @@ class FaceDetector:
 
 
 class FaceMesh:
-    """The networks for landmarks and blendshapes."""
+    """The networks for landmarks and blendshapes. Without ``_blendshapes``, those are zero."""
 
-    def __init__(self, task_file: AnyPath) -> None:
+    def __init__(self, task_file: AnyPath, _blendshapes: bool = True) -> None:
         task_file = location(task_file)
         self._mesh = load(with_wide_slopes(_read(task_file, "face_landmarks_detector")))
-        self._blendshapes = load(_read(task_file, "face_blendshapes"))
+        self._blendshapes = load(_read(task_file, "face_blendshapes")) if _blendshapes else None
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:
         """The landmarks and blendshapes of a face found in ``picture`` (uint8 RGB ``[H, W, 3]``); None if it is no face.
@@ -100,7 +100,9 @@ class FaceMesh:
             return None
         landmarks = values.reshape(POINTS, 3)
         places = landmarks[:, :2] @ turn.T + shift
-        (blendshapes,) = self._blendshapes(places[_EXPRESSIVE].astype(np.float32))
+        blendshapes = np.zeros(BLENDSHAPES, np.float32)
+        if self._blendshapes is not None:
+            (blendshapes,) = self._blendshapes(places[_EXPRESSIVE].astype(np.float32))
         frame = picture.shape[1::-1]
         depth = landmarks[:, 2] * np.linalg.norm(turn[:, 0] / frame)
         return np.column_stack([places / frame, depth]).astype(np.float32), blendshapes.ravel()

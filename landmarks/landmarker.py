@@ -129,10 +129,10 @@ class Landmarker:
     ``runtime`` is what runs the networks for :meth:`faces`. ``detector``, which only proposes places, always runs on LiteRT.
     """
 
-    def __init__(self, task_file: AnyPath, runtime: Runtime = "litert") -> None:
+    def __init__(self, task_file: AnyPath, runtime: Runtime = "litert", _blendshapes: bool = True) -> None:
         task_file = location(task_file)
         self.detector = FaceDetector.short_range(task_file)
-        self._mesh = FaceGraph(task_file, _MOST) if runtime == "mediapipe" else FaceMesh(task_file)
+        self._mesh = FaceGraph(task_file, _MOST) if runtime == "mediapipe" else FaceMesh(task_file, _blendshapes)
 
     def close(self) -> None:
         """End MediaPipe's graph, if there is one. LiteRT's networks are freed with this object."""

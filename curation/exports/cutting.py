@@ -23,6 +23,7 @@ from faceloom.curation._pipeline.judged import Judged
 from faceloom.curation._self_test import check_video
 from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
+from faceloom.curation.exports._landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._precuts import precut_path
 from faceloom.curation.exports._references.origins import Kind, Origin
@@ -118,6 +119,7 @@ class ClipCutter:
         bring_to_node(models_of(target, shapes))
         self._reframer = None if shapes is None or shapes.stored else Reframer(shapes)
         self._poses = Poses() if _has_skeleton(target) else None
+        self._measured = sorted(target.parts & MEASURED)
         self._taker = Taker(self._root, storage, shapes, self._reframer)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
@@ -260,10 +262,15 @@ class ClipCutter:
         return Take(kept, meta, probed, shown, frames, crop or stored_frame(meta), landmarks, landmarks_s)
 
     def _make_videos(self, take: Take, track: NDArray[np.float32] | None) -> Written | None:
-        """Raises :class:`UnfitError`, and leaves no file, if the clip stutters."""
+        """Raises :class:`UnfitError`, and leaves no file, if the clip stutters or loses its face."""
         watch = RepeatWatch(take.crop.size, self._target.fps, self._compression.crf)
-        written = self._copy_or_write_videos(take, track, watch)
-        self._discard_if_it_stutters(take, watch)
+        try:
+            written = self._copy_or_write_videos(take, track, watch)
+            self._judge_written(take, watch)
+        except (UnfitError, VideoError):
+            for name in self._target._files(take.kept.clip_id):
+                (self._out / name).unlink(missing_ok=True)
+            raise
         return written
 
     def _judge_repeats(self, share: float) -> None:
@@ -271,17 +278,12 @@ class ClipCutter:
         if self._max_repeated_share is not None and share > self._max_repeated_share:
             raise UnfitError(too_few_frames(share, self._max_repeated_share, self._target.fps))
 
-    def _discard_if_it_stutters(self, take: Take, watch: RepeatWatch) -> None:
+    def _judge_written(self, take: Take, watch: RepeatWatch) -> None:
         """Judge the written video as ``--check`` does, which sees more than the head, and less time than curation."""
         most = self._max_repeated_share
         if most is None or take.kept._cut or watch.is_far_below(most):
             return
-        try:
-            self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))
-        except (UnfitError, VideoError):
-            for part in self._target.parts:
-                self._path(part, take.kept).unlink(missing_ok=True)
-            raise
+        self._judge_repeats(share_in(self._path("video", take.kept), take.frames, self._target.fps))
 
     def _copy_or_write_videos(
         self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch
@@ -291,7 +293,7 @@ class ClipCutter:
             self._write_videos(take, track, watch)
             return None
         target, probed = self._target, take.probed
-        parts = {"video"} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
+        parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
         inputs = {
             "frames": [self._sources.identity(probed), probed.width, probed.height, take.shown, take.frames],
             "target": [sorted(parts), target.fps, target.delay, target.track],
@@ -300,14 +302,16 @@ class ClipCutter:
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
             **({"combing": probed._combing} if probed._combing else {}),
             **({"even_steps": True} if self._even else {}),
+            **({"measured": [*map(sha256_of, FACE_MODELS), bool(take.kept._cut)]} if self._measured else {}),
         }
         paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
 
     def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
-        """Write the clip and, if the model reads them, the face alone and the skeleton, in one pass over the source."""
+        """Write the clip and, if the model reads them, the face alone, skeleton and landmarks, in one pass."""
         target, kept, meta = self._target, take.kept, take.meta
         body = None if self._poses is None else self._poses.follow(target.fps)
+        follower = FaceFollower(take, target.fps, in_full="landmarks" in target.parts) if self._measured else None
         if needs_rgb := body is not None or "face" in target.parts:
             known = take.landmarks, meta["source_wh"], take.landmarks_s, take.probed.pts_s[take.shown]
             boxes, whole = face_boxes(*known), _mesh_boxes(*known)
@@ -322,6 +326,8 @@ class ClipCutter:
                     video.add(picture)
                     if self._max_repeated_share is not None:
                         watch.add(picture)
+                    if follower is not None:
+                        follower.add(number, picture)
                 if frame is None:
                     continue
                 if body is not None:
@@ -329,6 +335,10 @@ class ClipCutter:
                 if face is not None:
                     for _ in range(faces[number]):
                         face.add(cut_face(frame, boxes[number]))
+        if follower is not None:
+            record = follower.finish()
+            for part in self._measured:
+                write_measured(self._path(part, kept), part, record, target.fps)
         if body is not None:
             self._write_skeleton(take, body.points()[take.list_delayed(target.delay)])
 
@@ -468,7 +478,8 @@ def later_by(target: Target) -> int:
 
 def models_of(target: Target, shapes: Shapes | None) -> dict[str, str]:
     """The networks that a :class:`ClipCutter` loads, as :func:`bring_to_node` takes them."""
-    return (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
+    of_face = FACE_MODELS if target.parts & MEASURED else {}
+    return of_face | (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
 
 
 @contextmanager

@@ -100,12 +100,13 @@ class Mp4Writer:
         faststart: bool = False,
         sound_rate: int = AUDIO_RATE,
         quick: bool = False,
+        _layout: str = "yuv420p",
     ) -> None:
         self._rate = Fraction(fps).limit_denominator(1001)
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
         self._container = av.open(target, "w", format="mp4", options=options)
         self._video = self._container.add_stream("libx264", rate=self._rate)
-        self._video.codec_context.pix_fmt = "yuv420p"
+        self._video.codec_context.pix_fmt = self._layout = _layout
         self._video.codec_context.options = {"crf": str(crf), "preset": preset, "x264-params": _X264_PARAMS}
         self._video.codec_context.thread_count = 1
         self._video.codec_context.colorspace = _BT601
@@ -126,7 +127,7 @@ class Mp4Writer:
 
     def add(self, pixels: np.ndarray | av.VideoFrame) -> None:
         """Add the next frame, which may also be ``yuv420p`` in BT.601. All frames have the size of the first."""
-        frame = self._converter.reformat(_as_frame(pixels), format="yuv420p", threads=1)
+        frame = self._converter.reformat(_as_frame(pixels), format=self._layout, threads=1)
         if not self._frames:
             self._video.codec_context.height, self._video.codec_context.width = frame.height, frame.width
         frame.pts, frame.time_base = self._frames, 1 / self._rate

@@ -1,0 +1,30 @@
+"""Draws a frame of a control video or a mask, for training and for inference alike.
+
+The points are drawn as they were measured. Do not smooth them: at 16 fps, closed lips may last for one frame.
+"""
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from faceloom.landmarks.angles import Floats
+from faceloom.landmarks.drawing import draw
+
+_OUTER_LIPS = [61, 146, 91, 181, 84, 17, 314, 405, 321, 375, 291, 409, 270, 269, 267, 0, 37, 39, 40, 185]
+
+
+def draw_control(part: str, points_px: Floats, size: tuple[int, int]) -> NDArray[np.uint8]:
+    """RGB ``[H, W, 3]`` of ``size`` (width, height) for ``points_px[478, 2 or 3]``. It is black if they are NaN.
+
+    The ``part`` is ``control``, the paper's drawing; ``face_mask``, white inside the hull of all points, since the nose of
+    a turned head leaves the oval; or ``lip_mask``, white inside the outer edge of the lips.
+    """
+    (width, height), points = size, points_px[:, :2]
+    if part == "control":
+        return draw(points, height, width)
+    points = {"face_mask": points, "lip_mask": points[_OUTER_LIPS]}[part]
+    pixels = np.floor(points[np.isfinite(points).all(axis=1)]).astype(np.int32)
+    mask = np.zeros((height, width, 3), np.uint8)
+    if len(pixels):
+        cv2.fillPoly(mask, [cv2.convexHull(pixels) if part == "face_mask" else pixels], (255, 255, 255))
+    return mask
