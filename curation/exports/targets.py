@@ -156,11 +156,13 @@ class Target:
     """So many digits at the start of a clip's id name the subfolder of its files."""
     _guide: _readme.Guide = ""
     """What the export's README says about training."""
+    _packed: bool = False
+    """Whether clips go into tars. Their files lie in :attr:`folder` only until then."""
 
     @property
     def _takes_stills(self) -> bool:
         """Not with voices: LTX-2 then needs one in every row, and MiniMax-H3's task for references takes no images."""
-        return (self.recipe is not None or self.together) and "voice" not in self.parts
+        return (self.recipe is not None or self.together) and "voice" not in self.parts and not self._packed
 
     def _list_stills(self, out: Path) -> list[ExportedStill]:
         return list_stills(out) if self._takes_stills else []
@@ -213,6 +215,8 @@ class Target:
             first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
             last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
             lengths = tuple(each for each in self._numbers(_LONGEST_S) if first <= each <= last)
+            if self._packed:  # few lengths fill shards and batches, and both Wan and LTX-2 take these
+                lengths = tuple(each for each in lengths if each % 8 == 1) or lengths
         else:
             lengths = parse_frames(given)
         if (is_auto(given) or len(lengths) > 1) and not self.loader.several_lengths:
@@ -337,6 +341,9 @@ class Target:
             endings[part] = f".{part}.mp4"
         beside = self.together or part in ("video", "caption")
         subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
+        if self._packed:
+            ending = ".jpg" if part == "reference" else endings.get(part, ".mp4")
+            return f"{self.folder}/{subfolder}{clip_id}.{part}{ending}"
         return f"{self.folder if beside else part}/{subfolder}{clip_id}{endings.get(part, '.mp4')}"
 
     def row(self, clip_id: str, caption: str) -> dict[str, Any]:
@@ -617,6 +624,18 @@ TARGETS: Mapping[str, Target] = {
         together=True,
         _guide=_readme.FOLDER,
     ),
+    "webdataset": Target(
+        loader=ANY,
+        fps=24,
+        folder="unpacked",
+        columns={**_VIDEO_AND_TEXT, "reference": "reference", "landmarks": "landmarks"},
+        track=(48_000, 2),
+        takes_samples=False,
+        multiple=2,
+        remainder=None,
+        together=True,
+        _packed=True,
+    ),
 }
 """By the name that ``--for`` takes."""
 
@@ -631,7 +650,7 @@ def target_of(trainer: str, fps: int | None) -> Target:
     if not target.together:
         raise UserError(
             f"--fps {fps}: {trainer} does not resample videos, and its model needs {target.fps} frames per second; leave out "
-            "--fps, or take --for folder"
+            "--fps, or take --for folder or --for webdataset"
         )
     return replace(target, fps=fps)
 

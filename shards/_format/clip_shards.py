@@ -1,0 +1,64 @@
+"""``shards.json``: the tars of an export for ``webdataset``, and the shape of each sample. Reading it needs no curation."""
+
+from pathlib import Path
+from typing import Annotated
+
+from pydantic import StringConstraints
+
+from faceloom.errors import UserError
+from faceloom.shards._format.record import Record, SealedRecord
+from faceloom.shards._format.storage import read_bytes
+from faceloom.shards.dataset import Sha256
+
+SHARDS_NAME = "shards.json"
+CLIP_LAYER = "clips"
+"""The ``layer`` in the indexes."""
+Shape = tuple[int, int, int]
+"""Frames, height and width."""
+
+
+class ClipShard(Record):
+    """One tar, which is never empty. ``file`` is relative to the export."""
+
+    file: Annotated[str, StringConstraints(pattern=r"^[\w-]+/[\w-]+\.tar$")]
+    samples: int
+    bytes: int
+    sha256: Sha256
+    index_sha256: Sha256
+    shapes: tuple[tuple[Shape, int], ...]
+    """Each shape with its number of samples. They follow each other in the tar in this order."""
+
+    @property
+    def index(self) -> str:
+        """The file for :func:`faceloom.shards.index.read_index`."""
+        return self.file.removesuffix(".tar") + ".parquet"
+
+
+class ClipShards(SealedRecord):
+    """The ``shards`` hold exactly what training gets. Every sample has the members ``fields``, in this order."""
+
+    fps: int
+    fields: tuple[str, ...]
+    shards: tuple[ClipShard, ...] = ()
+    complete: bool = True
+    """False until the export is first finished, and while tars are rewritten."""
+    volumes: dict[str, str] = {}  # noqa: RUF012 - pydantic copies it
+    """For the updater: a hash of what each volume of blocks was packed from."""
+
+
+def find_clip_shards(export: Path) -> ClipShards | None:
+    """The list, complete or not; None if the folder has none. Raises :class:`UserError` if it is damaged."""
+    try:
+        data = read_bytes(export / SHARDS_NAME)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return ClipShards.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export's command again")
+
+
+def read_clip_shards(export: Path) -> ClipShards:
+    """The list for a reader. Raises :class:`UserError` if it is missing, damaged or not complete."""
+    if (found := find_clip_shards(export)) is None:
+        raise UserError(f"{export} has no {SHARDS_NAME}; make or finish an export with --for webdataset")
+    if not found.complete:
+        raise UserError(f"the shards of {export} are unfinished; wait for the export's command, or run it again")
+    return found
