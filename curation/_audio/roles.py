@@ -9,6 +9,9 @@ REVISION = 2
 LISTENING_COLUMN, OVERLAP_COLUMN = "speaker_listening_s", "speaker_overlap_s"
 MOST_LISTENING_S = MOST_OVERLAP_S = 0.7
 """A window may have so much of another voice, such as a short "yes"."""
+ROLE_COLUMN, SPEAKING_COLUMN = "speaker_role", "speaker_speaking_s"
+LISTENER_SPEAKS_S = 0.3
+"""Somebody who only listens speaks for less time than this."""
 LISTENS, OVERLAPS = "the person listens to another voice", "two people speak at once"
 
 
@@ -19,3 +22,8 @@ def other_voice(columns: Mapping[str, Any]) -> str | None:
     if (columns.get(LISTENING_COLUMN) or 0) > MOST_LISTENING_S:
         return LISTENS
     return None
+
+
+def keeps_silent(role: str | None, speaking_s: float | None) -> bool:
+    """Whether a person with these results of the measure is silent, or only listens."""
+    return role in ("silent", "listening") and (speaking_s or 0) < LISTENER_SPEAKS_S

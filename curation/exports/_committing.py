@@ -36,5 +36,5 @@ class Committer:
                 Checksums.of(self.dataset).write(part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist())
             remove_strays(self.out, target, cuts)
             columns = record.crops is not None, bool(record.shorter), record.references, target.speech is not None
-            write_fragment(self.out, part, cuts, *columns)
+            write_fragment(self.out, part, cuts, *columns, silence=record.silent_share is not None)
         return Committed(sum(cut._written.copied for cut in cuts if cut._written))

@@ -20,7 +20,7 @@ from faceloom.curation.exports._recipes import MUSUBI_LISTS
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._spoken import said_in
 from faceloom.curation.exports._storage import find_bytes, find_files
-from faceloom.curation.exports._words import Transcript, differs_in_speech, prompt, with_references
+from faceloom.curation.exports._words import Transcript, differs_in_speech, prompt, with_references, with_silence
 from faceloom.curation.exports.outcomes import (
     SPOKEN,
     _find_fragment,
@@ -56,7 +56,7 @@ def captions_for(
 def has_caption(target: Target, row: Mapping[str, Any], caption: str) -> bool:
     """Whether the prompt in this ``row`` of ``outcomes/`` was made of ``caption``."""
     if target.speech is None:
-        return bool(row["caption"] == caption)
+        return bool(row["caption"] == _prompt(target, row, caption, None))
     if row.get("description") is not None:
         return bool(row["description"] == caption)
     # Released versions stored only the whole prompt.
@@ -87,7 +87,7 @@ def find_outdated(
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Each part whose exported clips need other captions, with these captions by clip id."""
     table, columns = SampleTable(dataset), ["part", "clip_id", "caption", "caption_from"]
-    read = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample"])
+    read = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample", "silence"])
     trigger = table.sources.captions.trigger
 
     def read_captions(some: Sequence[int]) -> Iterator[tuple[int, str, str]]:
@@ -168,19 +168,19 @@ def _renewed(
 ) -> dict[str, _Row]:
     """The ``rows`` by clip id, with the prompts that cutting would give them now."""
     if target.speech is None or not rows:
-        return {row["clip_id"]: row | {"caption": captions[row["clip_id"]]} for row in rows}
+        return {row["clip_id"]: row | {"caption": _prompt(target, row, captions[row["clip_id"]], None)} for row in rows}
     frames = {row["clip_id"]: row.get("frames") or target.written(lengths[-1]) for row in rows}
     words, new = said_in(dataset, part, target, lengths, frames), {}
     music = find_music(dataset, part) if target.speech else set()
     for row in rows:
-        caption, said = captions[row["clip_id"]], words.get(row["clip_id"])
+        caption, said = captions[row["clip_id"]], None if row.get("silence") else words.get(row["clip_id"])
         cells = {"description": caption, "words": said and said.understood}
         new[row["clip_id"]] = row | cells | {"caption": _prompt(target, row, caption, said, row["clip_id"] in music)}
     return new
 
 
 def _prompt(target: Target, row: Mapping[str, Any], caption: str, said: Transcript | None, music: bool = False) -> str:
-    text = prompt(target.speech, caption, said, music=music)
+    text = prompt(target.speech, with_silence(caption, row.get("silence")), said, music=music)
     return with_references(text, voice=row.get("voice_sample") is not None) if target.names_references else text
 
 

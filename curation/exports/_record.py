@@ -51,6 +51,8 @@ class ExportRecord(SealedRecord):
     """Whether clips come with their person's voice from another clip."""
     control: tuple[str, ...] = Field((), exclude_if=lambda control: not control)
     """The words of ``--control``."""
+    silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
+    """The largest share of clips in which the person is silent or listens."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
     """So many digits at the start of a clip's id name the subfolder of its files."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)

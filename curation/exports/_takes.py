@@ -49,6 +49,8 @@ class KeptClip:
     """The id of the decision, if a reviewer has cut the clip. Then no rule leaves it out."""
     _state: State = State.UNFIT
     """If it is left out."""
+    _silence: str | None = None
+    """``silent`` or ``listening``, if the export has a share of such clips and this is one."""
 
 
 @dataclass(frozen=True)
@@ -105,6 +107,7 @@ class Take:
             "source_wh": self.meta["source_wh"],
             "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             **cells(origins),
+            **({"silence": kept._silence} if kept._silence else {}),
             **({} if kept.said is None else {"transcript": kept.said.understood, "language": kept.said.language}),
         }
 

@@ -40,7 +40,7 @@ from faceloom.curation.exports._timeline import (
     window_of,
     with_audio,
 )
-from faceloom.curation.exports._words import prompt, with_references
+from faceloom.curation.exports._words import prompt, with_references, with_silence
 from faceloom.curation.exports.drivers import same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
 from faceloom.curation.exports.targets import BLACK, Part, Target
@@ -190,7 +190,7 @@ class ClipCutter:
         """``kept`` with the words of so many ``frames`` from ``start_s`` on, and with its whole prompt as the caption."""
         target = self._target
         said = kept.said and kept.said.between(start_s, start_s + frames / target.fps)
-        text = prompt(target.speech, kept.caption, said, music=kept._has_music)
+        text = prompt(target.speech, with_silence(kept.caption, kept._silence), said, music=kept._has_music)
         if target.names_references:
             text = with_references(text, voice=has_voice)
         return replace(kept, caption=text, said=said)

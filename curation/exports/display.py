@@ -38,6 +38,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     sizes: Counter[tuple[int, int]] = Counter()
     lengths: Counter[int] = Counter()
     places: Counter[tuple[Kind, Place]] = Counter()
+    silence: Counter[str] = Counter()
     failed: list[dict[str, str]] = []
     with_words = in_chinese = 0
     most = _MOST_MESSAGES
@@ -55,6 +56,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             in_chinese += sum(map(quotes_chinese, rows["caption"].to_pylist()))
         if plan.shapes is not None:
             sizes.update(zip(rows["width"].to_pylist(), rows["height"].to_pylist(), strict=True))
+        if plan.record.silent_share is not None:
+            silence.update(rows["silence"].drop_null().to_pylist())
         if plan.record.shorter:
             lengths.update(rows["frames"].to_pylist())
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
@@ -71,6 +74,11 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield "  frames: " + ", ".join(f"{lengths[each]} of {each}" for each in sorted(lengths, reverse=True))
     if sizes:
         yield "  sizes: " + ", ".join(f"{clips} of {width}×{height}" for (width, height), clips in sizes.most_common())
+    if (most_silent := plan.record.silent_share) is not None and counts["exported"]:
+        yield (
+            f"  silence: {silence['silent']} silent and {silence['listening']} listening, a share of "
+            f"{silence.total() / counts['exported']:.2f} (--silent-share {most_silent:g})"
+        )
     yield from (f"  {line}" for line in place_lines(places, counts["exported"]))
     yield from (f"  left out: {line}" for line in _reason_lines(reasons))
     if "has black bars" in reasons:

@@ -94,12 +94,13 @@ def write_fragment(
     several: bool = False,
     traced: bool = False,
     spoken: bool = False,
+    silence: bool = False,
 ) -> None:
     """Write the fragment of ``part``, whole or not at all. If there is one, the rows of its other clips stay.
 
     An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip. One that
     is ``traced`` says where reference images and voices are from. One whose prompts quote what is ``spoken`` has
-    :data:`SPOKEN`.
+    :data:`SPOKEN`. One with a share of ``silence`` has that column.
     """
     out = location(out)
     before = _find_fragment(out, part)
@@ -116,6 +117,7 @@ def write_fragment(
             "caption": cut.clip.caption,
             **dict(zip(_SIZE, cut.size or (), strict=False)),
             "frames": cut.frames,
+            "silence": cut.clip._silence,
             CUT: cut.clip._cut,
             **origins.cells(cut._origins),
             "description": cut._description,
@@ -123,6 +125,7 @@ def write_fragment(
         }
     numbers = [*_SIZE] * sized + ["frames"] * several
     fields = [*SCHEMA, *((name, pa.int32()) for name in numbers), *origins.FIELDS * traced, *SPOKEN * spoken]
+    fields += [("silence", pa.string())] * silence
     fields += [(CUT, pa.string())] * any(row.get(CUT) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
     # A takedown must know the other video of each pair. As metadata, it leaves the columns alike in all fragments.

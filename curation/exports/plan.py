@@ -25,6 +25,7 @@ from faceloom.curation.exports._references.choosing import Chooser
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of, window_seconds
+from faceloom.curation.exports._silence import SURPLUS, find_silent, refuse_silence
 from faceloom.curation.exports._spoken import own_words
 from faceloom.curation.exports._states import Reason, State
 from faceloom.curation.exports._storage import find_bytes
@@ -179,15 +180,23 @@ class _Planner:
         part, dataset, record = asked.part, self.reader.dataset, self.record
         dropped = {clip for clip, reason in asked.left_out.items() if reason.state is State.DROPPED}
         clips = self.reader.read(part, asked.only, dropped if asked.hidden is None else asked.hidden)
+        has_share = record.silent_share is not None
+        silent = find_silent(dataset, part) if has_share or self.config.sound.allow_silent else {}
+        if has_share:
+            clips = [
+                replace(each, _silence=silent[each.clip_id], said=None) if each.clip_id in silent else each
+                for each in clips
+            ]
         if not record.target.hears:
             return clips
         alone = not record.other_voices
         reasons = unfit_audio(dataset, part, self.config) | (shared_audio(dataset, part) if alone else {})
+        reasons = {clip: SURPLUS for clip, role in silent.items() if role == "silent"} | reasons
         music = find_music(dataset, part)
         return [
             replace(
                 clip,
-                unfit=None if clip._cut else reasons.get(clip.clip_id),
+                unfit=None if clip._cut or clip._silence else reasons.get(clip.clip_id),
                 one_voice=alone,
                 _has_music=clip.clip_id in music,
             )
@@ -210,6 +219,7 @@ def prepare(
     other_voices: bool = False,
     voice_references: bool = False,
     control: str | Sequence[str] | None = None,
+    silent_share: float | None = None,
 ) -> ExportPlan:
     """Check the dataset and ``out``, and begin the export there. An existing one follows takedowns, drops and captions.
 
@@ -219,7 +229,7 @@ def prepare(
     ``size`` and ``framing`` are the options of these names. ``selection`` limits the clips; those that an earlier run chose
     stay chosen. With ``other_voices``, a model that trains on audio also gets clips with another voice than their person's.
     With ``voice_references``, each clip comes with its person's voice from another clip. ``control`` names the videos that
-    are drawn from each clip's landmarks.
+    are drawn from each clip's landmarks. Up to ``silent_share`` of the clips show a person who is silent or listens.
     """
     dataset, out = find_dataset(dataset), location(out)
     pairs = None if pairs is None else location(pairs)
@@ -231,6 +241,8 @@ def prepare(
     config = recorded_config(base.config)
     if voice_references:
         refuse_voices(trainer, dataset, config)
+    if silent_share is not None:
+        refuse_silence(silent_share, trainer, dataset, config, has_voices=voice_references)
     crops = crops_of(target, size, framing, config.export)
     lengths = _lengths_in(trainer, target, frames, config, window_seconds(config))
     if not frames and lengths[1:] and find_bytes(out / RECORD) and not read_record(out).shorter:
@@ -246,6 +258,7 @@ def prepare(
     record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
     references = voice_references or ("reference" in target.parts and has_people(dataset))
     record = record.model_copy(update={"references": references, "voice_references": voice_references})
+    record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
     if drivers is not None:
         record = record.model_copy(update={"pairs": drivers.fingerprint})
     return _planned(dataset, base, out, record, drivers, retry=True)
@@ -429,6 +442,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             "down from it again, or choose another --out"
         )
     before = before.model_copy(update={"caption": record.caption})  # the prompts follow
+    if None not in (before.silent_share, record.silent_share):
+        before = before.model_copy(update={"silent_share": record.silent_share})  # and so do the clips
     if before.dataset != base.checksum and before._is_of(base):
         before = before._following(base).model_copy(update={"complete": False})
     own = {
@@ -447,6 +462,8 @@ def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportReco
             where += " with --other-voices" if before.other_voices else " without --other-voices"
         if before.voice_references != record.voice_references:
             where += f" with {OPTION}" if before.voice_references else f" without {OPTION}"
+        if before.silent_share != record.silent_share:
+            where += f" with{'out' * (before.silent_share is None)} --silent-share"
         if before.control != record.control:
             where += f" with --control {','.join(before.control)}" if before.control else " without --control"
         raise UserError(

@@ -52,12 +52,9 @@ class Speaker(Measure):
 
     def __call__(self, window: Window) -> dict[str, Any]:
         """Without audio, all is None. A stored sample shows nobody else, so its overlap is None."""
-        length_s = window.length / window.fps
         if isinstance(window, SourceWindow):
-            start_s = float(window.shot.times_s[window.start])
-            turns = turns_around(window, self.loaded, self._own_versions.lip_sync)
-            return judged(turns.between(start_s, start_s + length_s))
-        return judged(self._of_sample(window).between(0.0, length_s)) | {"overlap_s": None}
+            return judge_window(window, self.loaded, self._own_versions.lip_sync)
+        return judged(self._of_sample(window).between(0.0, window.length / window.fps)) | {"overlap_s": None}
 
     def _read_fit(self) -> LipSync:
         return LipSync.read(version=self._own_versions.lip_sync)
@@ -72,6 +69,12 @@ class Speaker(Measure):
             return None if audio is None else np.pad(audio, (0, count))[None, first : first + count]
 
         return Turns(lips, [], read, 0.0, window.length / window.fps, self.loaded, self._read_fit())
+
+
+def judge_window(window: SourceWindow, finder: SpeechFinder, version: int) -> dict[str, Any]:
+    """The results of :class:`Speaker`, with this ``version`` of the weights ``lip_sync``."""
+    start_s = float(window.shot.times_s[window.start])
+    return judged(turns_around(window, finder, version).between(start_s, start_s + window.length / window.fps))
 
 
 def judged(found: Voices | None) -> dict[str, Any]:

@@ -12,10 +12,11 @@ import numpy as np
 from pydantic import Field, model_validator
 
 from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
-from faceloom.curation._audio.roles import REVISION
+from faceloom.curation._audio.roles import REVISION, keeps_silent
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.footage import _hearing
 from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.measure._speaker import judge_window
 from faceloom.curation.measure._turns import lips_of, turns_around
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SOUND_RATE as SOUND_RATE
@@ -68,6 +69,9 @@ class SoundConfig(Measure):
     own_turns: bool = Field(False, exclude_if=lambda own_turns: not own_turns)
     """Whether the statistics cover only the person's turn, not the shot, so that the turns of a dialogue pass. A window with
     another voice then has only ``speech_share``; the measure ``speaker`` has limits for it."""
+    allow_silent: bool = Field(False, exclude_if=lambda allow_silent: not allow_silent)
+    """Whether a window passes if its person is silent, or only listens. It has none of these statistics, and
+    ``measures.speaker.max_listening_s`` spares it. ``build --silent-share`` sets this."""
 
     name = "sound"
     statistics = {
@@ -99,6 +103,7 @@ class SoundConfig(Measure):
         "sync_fit": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "own_turns": ("decides which part of the shot is measured", tuple(statistics)),
+        "allow_silent": ("decides whether silent people are judged", tuple(statistics)),
         "fix_sync": ("shifts the audio of samples, and decides no clip", ()),
         "max_unfixed_ms": ("decides which offsets are fixed", ()),
     }
@@ -110,7 +115,7 @@ class SoundConfig(Measure):
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the speech detector, and of what compares lips and audio."""
-        turns = [f"turns {REVISION}"] if self.own_turns else []
+        turns = [f"turns {REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
             return [*super().weight_hashes(), self._read_fit().fingerprint, *turns]
         from faceloom.curation._audio.syncnet import SyncNet
@@ -131,6 +136,10 @@ class SoundConfig(Measure):
             unknown["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
             return unknown
+        if self.allow_silent:
+            found = judge_window(window, self.loaded.speech, self._own_versions.lip_sync)
+            if keeps_silent(found["role"], found["speaking_s"]):
+                return dict.fromkeys(self.statistics)
         if self.own_turns:
             return unknown | _turn_statistics(window, self.loaded, self._own_versions.lip_sync)
         return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)

@@ -12,6 +12,7 @@ from typing import Any, get_args
 
 import numpy as np
 
+from faceloom.curation._audio.roles import LISTENER_SPEAKS_S, LISTENING_COLUMN, SPEAKING_COLUMN
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
 from faceloom.curation.rules.expressions import (
@@ -78,11 +79,13 @@ def _check_setting(rule: str, node: Setting | Choice) -> None:
 
 
 @cache
-def _rule_of(limit: Limit, section: str, prefix: str = "") -> Rule:
+def _rule_of(limit: Limit, section: str, prefix: str = "", *, allow_silent: bool = False) -> Rule:
     value: Expression = Measured(prefix + limit.statistic)
     threshold: Expression = setting(f"{section}.{limit.setting}")
     if (section, limit.rule, limit.setting) == ("measures.picture", "enlarged", "max_upscale"):
         threshold = maximum(threshold, setting("crop.max_upscale"))  # where a small original passes, so does its copy
+    if allow_silent and prefix + limit.statistic == LISTENING_COLUMN:
+        value = where(Measured(SPEAKING_COLUMN) < LISTENER_SPEAKS_S, 0, value)
     return Rule(prefix + limit.rule, "window", abs(value) if limit.absolute else value, threshold, bool(limit.at_most))
 
 
@@ -195,8 +198,9 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
     """:data:`RULES`, then those of the measures that were added to ``config``."""
     # A spoilt picture may mislead the other measures, so its reason comes first.
     ordered = sorted(declarations(config), key=lambda each: each.name != "picture" or bool(each.code))
+    allow_silent = config is not None and config.sound.allow_silent
     return RULES + tuple(
-        _rule_of(limit, f"measures.{declared.name}", declared.column(""))
+        _rule_of(limit, f"measures.{declared.name}", declared.column(""), allow_silent=allow_silent)
         for declared in ordered
         for limit in declared.limits
     )

@@ -151,7 +151,7 @@ def _shorter(recipe: Recipe, config: CurationConfig) -> Iterator[_Change]:
     """The longest clips of the same trainer that are much shorter, if that makes the windows shorter."""
     if recipe.target is None or not config.export.seconds or len(config.export.frames) > 1:
         return
-    target = target_of(recipe.target, None)
+    target = target_of(recipe.target, recipe.fps)
     for frames in range(round(_SHORTER * config.export.seconds * target.fps), 0, -1):
         with suppress(UserError):  # not a length of this model
             shorter = replace(recipe, frames=frames)

@@ -36,6 +36,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     frames: int | Sequence[int] | str | None = None,
     size: str | None = None,
     framing: str | None = None,
+    fps: int | None = None,
+    control: str | Sequence[str] | None = None,
     stills: int | None = None,
     pairs: str | Path | None = None,
     columns: Mapping[str, str] | None = None,
@@ -46,6 +48,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     seed: int | None = None,
     other_voices: bool = False,
     voice_references: bool = False,
+    silent_share: float | None = None,
     limit: int | None = None,
     sample: int | None = None,
     reuse: str | Path | None = None,
@@ -77,6 +80,10 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     ``max_per_person``, ``max_per_source`` and ``take`` limit the export to amounts such as ``"10min"`` or ``"200samples"``,
     chosen by ``seed``. With ``other_voices``, a model that trains on audio also gets listeners, and people who speak at once.
     With ``voice_references``, each clip for ``"ltx2"`` or ``"musubi:h3"`` comes with its person's voice from another clip.
+    ``silent_share`` is the largest share of clips in which the person is silent or listens, for targets with audio.
+
+    ``fps`` is the rate of the targets ``"webdataset"`` and ``"folder"``. With ``control="landmarks"``, each clip comes with
+    a video of its drawn landmarks.
 
     ``limit`` builds only the first so many clips of ``footage``; a later call without it goes on with the rest. ``sample``
     builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
@@ -94,6 +101,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     for name, given, least in (("limit", limit, 1), ("sample", sample, 2)):
         if given is not None and (type(given) is not int or given < least):
             raise UserError(f"{name}={given!r}: give a number of clips, at least {least}")
+    if fps is not None and (type(fps) is not int or not 1 <= fps <= 120):
+        raise UserError(f"fps={fps!r}: give a whole number from 1 to 120")
     request = Request(
         footage=expanded(footage),
         out=expanded(out),
@@ -111,6 +120,9 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         selection=selection_of(max_per_person, max_per_source, take, seed),
         other_voices=other_voices,
         voice_references=voice_references,
+        fps=fps,
+        control=control,
+        silent_share=silent_share,
         limit=limit,
         retry_failed=retry_failed,
         repair=repair,

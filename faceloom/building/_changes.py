@@ -12,6 +12,7 @@ from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.building._takedown import Beside
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig, _with_own, own_measures, reconfigured
+from faceloom.curation.exports._control import parse_control
 from faceloom.curation.exports._frames import AUTO, Frames, Lengths, as_option
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.plan import read_record
@@ -38,7 +39,7 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
         if (folder := Beside.of(dataset).export) is None:
             raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
         record = read_record(folder)
-        target = target_of(record.trainer, None)
+        target = target_of(record.trainer, record.fps)
         usual = Recipe(record.trainer).settings()
         limits = was.measures.get("speaker", {})
         recipe = Recipe(
@@ -47,6 +48,9 @@ def recipe_of(dataset: Path, was: CurationConfig) -> Recipe:
             None if was.export.sizes == usual.export.sizes else spelled(was.export.sizes),
             None if was.export.framing == usual.export.framing else was.export.framing,
             other_voices=target.hears and all(limits.get(name) is None for name in SPEAKER_RULES),
+            fps=record.fps,
+            control=record.control or None,
+            silent_share=record.silent_share,
         )
     usual, theirs = recipe.settings(), tuple(own.declaration.key("") for own in _foreign(was))
     usual_values = {key: value for key, value in leaves(values(usual)).items() if not key.startswith(theirs)}
@@ -83,7 +87,9 @@ def changed(
         needed = [
             each for each in recipe.overrides if not each.startswith(("flow.", "face."))
         ]  # no trainer reads these
-        recipe = replace(recipe, target=target, frames=None, size=None, other_voices=False, overrides=needed)
+        recipe = Recipe(
+            target, framing=recipe.framing, config=recipe.config, overrides=needed, measures=recipe.measures
+        )
     keys = {each.partition("=")[0].strip() for each in overrides}
     keys |= {key.rpartition(".")[0] for key in keys}  # a setting of a measure that was left out brings it back
     earlier = [each for each in recipe.overrides if each.partition("=")[0].strip() not in keys]
@@ -122,7 +128,9 @@ def second_cut(footage: object, build: Path, recipe: Recipe, more: Sequence[str]
     words = ["faceloom", "build", str(footage), "--out", "NEW", "--reuse", str(build)]
     frames = as_option(recipe.frames) if recipe.frames else None
     options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
-    for option, value in (options | {"--config": recipe.config}).items():
+    control = ",".join(parse_control(recipe.control)) or None
+    extras = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
+    for option, value in {**options, **extras, "--config": recipe.config}.items():
         words += [] if value is None else [option, str(value)]
     if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in more:
         words += ["--pairs", "FILE"]

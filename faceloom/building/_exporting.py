@@ -24,7 +24,7 @@ from faceloom.curation.exports.display import empty_note, outcome_lines
 from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
 from faceloom.curation.exports.plan import ExportPlan, _follow, _resumed, prepare, read_record
 from faceloom.curation.exports.run import ExportRunner, _finish_without_cutting
-from faceloom.curation.exports.targets import CAPTION, target_of
+from faceloom.curation.exports.targets import CAPTION
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime import logs
@@ -55,7 +55,7 @@ def make_precutter(request: Request, options: ExportOptions | None, config: Cura
         return None
     if options.selection or options.voice_references or request.person:
         return None
-    target = target_of(request.target, None)
+    target = options.make_target(request.target)
     crops = crops_of(target, options.size, options.framing, config.export)
     if crops is None or not can_precut(target, shapes := Shapes(crops, config)):
         return None

@@ -52,6 +52,9 @@ class Recipe:
     config: str | None = None
     overrides: Sequence[str] = ()
     measures: Sequence[str | Measure | type[Measure]] = ()
+    fps: int | None = None
+    control: str | Sequence[str] | None = None
+    silent_share: float | None = None
 
     def settings(self, hardware: Hardware | None = None, begun: Mapping[str, Any] | None = None) -> CurationConfig:
         """The settings of a new build, or of one that was ``begun`` with this tree of settings.
@@ -91,6 +94,7 @@ class Recipe:
     def refuse_export_options(self, others: Mapping[str, object] | None = None) -> None:
         """Refuse options that need a target, if there is none. ``others`` are further such options, None if not given."""
         given = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, **(others or {})}
+        given |= {"--fps": self.fps, "--control": self.control or None, "--silent-share": self.silent_share}
         given["--other-voices"] = self.other_voices or None
         if self.target is None and (option := next((name for name in given if given[name] is not None), None)):
             raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
@@ -121,7 +125,7 @@ class Recipe:
 
     def _for_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
         """``tree`` with windows as long as the trainer's clips, with its crops, and with ``sound`` if it trains on audio."""
-        target, given = target_of(name, None), self._loaded()
+        target, given = target_of(name, self.fps), self._loaded()
         lengths = target._lengths_of(self.frames or target.usual_frames)
         crops = self.crops(target, self._loaded({"export": tree["export"]}).export)
         for frames in lengths:
@@ -146,6 +150,7 @@ class Recipe:
         tree["quality"]["repeat_fps"] = target.fps
         if target.hears:
             tree["sound"] = sound | {"required": True, **audio_limits(self._loaded({"sound": sound}).sound)}
+            tree["sound"]["allow_silent"] = bool(self.silent_share)
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(SPEAKER_RULES)

@@ -7,9 +7,11 @@ from typing import Any
 
 from faceloom.building._recipe import SPEAKER_RULES, Recipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
+from faceloom.curation.exports._control import parse_control, with_control
 from faceloom.curation.exports._frames import Frames, Lengths
 from faceloom.curation.exports._references.voices import OPTION, refuse_voices
 from faceloom.curation.exports._shapes import window_seconds
+from faceloom.curation.exports._silence import refuse_silence
 from faceloom.curation.exports._sizes import spelled
 from faceloom.curation.exports.folders import exported_frames
 from faceloom.curation.exports.plan import RECORD, ExportRecord, _lengths_in, read_record, refuse_unpaired
@@ -33,6 +35,13 @@ class ExportOptions:
     selection: Selection | None = None
     other_voices: bool = False
     voice_references: bool = False
+    fps: int | None = None
+    control: tuple[str, ...] = ()
+    silent_share: float | None = None
+
+    def make_target(self, trainer: str) -> Target:
+        """What ``trainer`` reads with these options, apart from voices."""
+        return with_control(trainer, target_of(trainer, self.fps), self.control)
 
 
 @dataclass(frozen=True)
@@ -65,6 +74,9 @@ class Request:
     restore: Sequence[str] = ()
     stills: int | None = None
     """Of each person. With 0 there are none, but the photos stay sources."""
+    fps: int | None = None
+    control: str | Sequence[str] | None = None
+    silent_share: float | None = None
 
     @property
     def recipe(self) -> Recipe:
@@ -108,11 +120,21 @@ class Request:
                     f"build without it, and then run: faceloom shards repack {self.dataset} --out NEW {self.selection}"
                 )
             return None
-        target = target_of(self.target, None)
+        target = target_of(self.target, self.fps)
         refuse_unpaired(self.target, target, self.pairs)
         if self.pairs is not None and not self.pairs.is_file():
             raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
         before = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
+        fps, control = self.fps, parse_control(self.control)
+        if before is not None:
+            if fps not in (None, before.target.fps) or control not in ((), before.control):
+                had = f"--control {','.join(before.control)}" if before.control else "no --control"
+                raise UserError(
+                    f"{self.export} holds an export with {before.target.fps} frames per second and {had}; move it away, "
+                    "or choose another --out"
+                )
+            fps, control = before.fps, before.control
+        target = with_control(self.target, target_of(self.target, fps), control)
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window
             seconds = min(seconds, config.export.seconds - 0.5 / target.fps)
@@ -140,7 +162,20 @@ class Request:
                     f"{self.export} holds an export without {OPTION}; move it away, or choose another --out"
                 )
         options = replace(options, voice_references=before.voice_references if before else self.voice_references)
+        share = self._silent_share(config, before, options.voice_references)
+        options = replace(options, fps=fps, control=control, silent_share=share)
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
+
+    def _silent_share(self, config: CurationConfig, before: ExportRecord | None, has_voices: bool) -> float | None:
+        """The share stays until another is given."""
+        if self.target is None or self.silent_share is None:
+            return before.silent_share if before else None
+        refuse_silence(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
+        if before is not None and before.silent_share is None:
+            raise UserError(
+                f"{self.export} holds an export without --silent-share; move it away, or choose another --out"
+            )
+        return self.silent_share
 
     def _other_voices(self, target: Target, config: CurationConfig, before: ExportRecord | None) -> bool:
         """Whether the export takes clips with another voice. One that has begun goes on as it was."""

@@ -9,6 +9,8 @@ from typer.core import TyperCommand
 from faceloom.cli.answers import note_idle, text_console
 from faceloom.cli.options import (
     ConfigSource,
+    Control,
+    Fps,
     Frames,
     Framing,
     Limit,
@@ -25,6 +27,7 @@ from faceloom.cli.options import (
     RetryFailed,
     Sample,
     SelectionSeed,
+    SilentShare,
     Size,
     Take,
     Trainer,
@@ -41,6 +44,8 @@ _HEADINGS = {
         "--frames",
         "--size",
         "--framing",
+        "--fps",
+        "--control",
         "--stills",
         "--pairs",
         "--voice-references",
@@ -52,6 +57,7 @@ _HEADINGS = {
         "--take",
         "--seed",
         "--other-voices",
+        "--silent-share",
     ),
     "Captions": ("--caption", "--trigger", "--captioner"),
     "Settings": ("--config", "--set", "--measure"),
@@ -181,6 +187,9 @@ def build(
             help="Bring back the samples that this source had before its file was overwritten. Repeatable.",
         ),
     ] = None,
+    fps: Fps = None,
+    control: Control = None,
+    silent_share: SilentShare = None,
 ) -> None:
     """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
 
@@ -227,6 +236,9 @@ def build(
         repair=repair,
         restore=restore or (),
         stills=stills,
+        fps=fps,
+        control=control,
+        silent_share=silent_share,
     )
     job = Build(request, text_console())
     if plan and sample:

@@ -141,6 +141,19 @@ OtherVoices = Annotated[
         help="Give a model that trains on audio also the clips of listeners, and of people who speak at once.",
     ),
 ]
+Fps = Annotated[
+    int | None,
+    typer.Option("--fps", min=1, max=120, help="Frames per second, only with --for webdataset or folder. Default: 24."),
+]
+SilentShare = Annotated[
+    float | None,
+    typer.Option(
+        "--silent-share",
+        metavar="SHARE",
+        help="For targets with audio: up to this share of the clips, such as 0.15, show a person who is silent or "
+        "listens. Their prompts say so.",
+    ),
+]
 Control = Annotated[
     str | None,
     typer.Option(

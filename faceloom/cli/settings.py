@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from importlib import import_module
 from typing import Annotated, Any, Literal
 
@@ -10,12 +11,14 @@ import typer
 from faceloom import config
 from faceloom.cli.options import (
     ConfigSource,
+    Fps,
     Frames,
     Framing,
     Measures,
     OtherVoices,
     Overrides,
     RayAddress,
+    SilentShare,
     Size,
     Trainer,
 )
@@ -48,6 +51,8 @@ def settings(
     framing: Framing = None,
     other_voices: OtherVoices = False,
     address: RayAddress = None,
+    fps: Fps = None,
+    silent_share: SilentShare = None,
 ) -> None:
     """List every setting of a command, one per line: KEY=VALUE as --set takes it, and its meaning.
 
@@ -61,11 +66,13 @@ def settings(
         from faceloom.building._recipe import Recipe
 
         recipe = Recipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
+        recipe = replace(recipe, fps=fps, silent_share=silent_share)
         recipe.refuse_export_options()
         loaded: config.Section = recipe.settings(Hardware.of_cluster(address))
     else:
         given = {"--for": target, "--frames": frames, "--size": size, "--framing": framing, "--address": address}
-        if option := next((name for name, value in (given | {"--other-voices": other_voices}).items() if value), None):
+        more = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}
+        if option := next((name for name, value in (given | more).items() if value), None):
             raise UserError(f"{option} changes only the settings of build; run: faceloom settings build {option} …")
         module, _, name = _CONFIGS[command].partition(":")
         # The stages of `faceloom train` have no defaults, but the command has a default config.

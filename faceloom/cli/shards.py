@@ -13,6 +13,7 @@ from faceloom.cli.options import (
     AsJson,
     Control,
     DatasetFolder,
+    Fps,
     Framing,
     MaxPerPerson,
     MaxPerSource,
@@ -20,6 +21,7 @@ from faceloom.cli.options import (
     Pairs,
     RayAddress,
     SelectionSeed,
+    SilentShare,
     Size,
     Take,
     VoiceReferences,
@@ -237,9 +239,7 @@ def shards_export(
             "with --check, as many as the folder was exported for, or the model usually takes.",
         ),
     ] = None,
-    fps: Annotated[
-        int | None, typer.Option(min=1, max=120, help="Frames per second, only with --for folder. Default: 24.")
-    ] = None,
+    fps: Fps = None,
     caption: Annotated[
         str | None, typer.Option(metavar="TEXT", help="Caption of the clips that have no label named caption.")
     ] = None,
@@ -268,6 +268,7 @@ def shards_export(
         typer.Option("--set", metavar="storage.KEY=VALUE", help="Override a setting of remote storage, as in a build."),
     ] = None,
     control: Control = None,
+    silent_share: SilentShare = None,
 ) -> None:
     """Cut the kept clips from their sources again, as the trainers of other models read them.
 
@@ -282,7 +283,7 @@ def shards_export(
             "--where": where,
         }
         idle |= {"--size": size, "--framing": framing, "--take": take, "--seed": seed, "--set": overrides or None}
-        idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source}
+        idle |= {"--max-per-person": max_per_person, "--max-per-source": max_per_source, "--silent-share": silent_share}
         idle |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
         given = [name for name, value in idle.items() if value is not None]
         if given:
@@ -329,6 +330,7 @@ def shards_export(
             other_voices,
             voice_references,
             control,
+            silent_share,
         )
         if not _finish_without_cutting(plan):
             resources = connect(address)

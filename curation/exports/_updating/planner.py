@@ -17,12 +17,14 @@ from faceloom.curation.exports._recaptioning import find_outdated
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._references.origins import KINDS, has_origins
 from faceloom.curation.exports._references.samples import Chosen
+from faceloom.curation.exports._silence import find_surplus
 from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refused, read_state
 from faceloom.curation.exports._updating.left_out import SCHEMA, LeftOut
 from faceloom.curation.exports.outcomes import _STATE, _open_fragments, committed_parts, drivers_of
 from faceloom.curation.exports.targets import ASIDE
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.columns import Sources
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.cuts import find_twins
 from faceloom.shards._format.id_index import is_among
 from faceloom.shards._format.left_out import despite, unwanted
@@ -105,6 +107,8 @@ class _Planner:
         self._twins = set(self._keep_twins())
         if self._wanted is not None:
             self._wanted |= self._twins
+        if record.silent_share is not None:
+            self._limit_silence(record.silent_share)
 
     def plan(self) -> Changes:
         changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
@@ -123,12 +127,19 @@ class _Planner:
         left_out, missing = self._sources.left_out, set[str]()
         if len(better := left_out["instead"].combine_chunks().flatten()):
             missing = set() if self._wanted is None else set(better.to_pylist()) - self._wanted
-            for rows in map(self._read, self._parts):
-                unexported = rows.select(_STATE).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
-                missing.update(row["clip_id"] for row in unexported if read_state(row) in (State.FAILED, State.UNFIT))
+            missing |= self._unusable
         rows = despite(left_out, pa.array(missing, pa.string()))
         states = pc.if_else(is_among(rows["clip_id"], self._sources.barred["clip_id"]), State.DROPPED, State.UNWANTED)
         return LeftOut(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
+
+    def _limit_silence(self, share: float) -> None:
+        """A dropped clip keeps its place in the ``share``, so that a drop changes no other clip."""
+        rows, dropped = self._left_out.rows, self._sources.dropped["clip_id"]
+        absent = self._unusable.union(rows["clip_id"].filter(pc.invert(is_among(rows["clip_id"], dropped))).to_pylist())
+        surplus = find_surplus(SampleTable(self._dataset, self._base), share, self._wanted, absent)
+        self._left_out = LeftOut(
+            pa.concat_tables([rows, surplus.filter(pc.invert(is_among(surplus["clip_id"], dropped)))])
+        )
 
     def _keep_twins(self) -> Iterator[str]:
         """Let clips that have files stand for the samples that are the same under new ids. Yields these clips."""
@@ -248,6 +259,15 @@ class _Planner:
         parts = (part for column, part in target.columns.items() if column not in target.nullable)
         names = (target.file(part, row["clip_id"]) for part in parts if not absent.get(part))
         return all(name in self._aside or (self._out / name).is_file() for name in names)
+
+    @cached_property
+    def _unusable(self) -> set[str]:
+        return {
+            row["clip_id"]
+            for rows in map(self._read, self._parts)
+            for row in rows.select(_STATE).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
+            if read_state(row) in (State.FAILED, State.UNFIT)
+        }
 
     @cached_property
     def _taken_down(self) -> KeptOut:

@@ -49,7 +49,7 @@ def forecast_lines(
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
         is_precut = make_precutter(request, options, plan.config) is not None
-        work = with_export(work, target_of(request.target, None), options, COSTS, is_precut=is_precut)
+        work = with_export(work, options.make_target(request.target), options, COSTS, is_precut=is_precut)
     load = _load_of(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
     besides = overhead.estimate_overhead(load, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU")))
     pace = pace_of(work, footage, hardware, plan.config.run, sizes, besides)

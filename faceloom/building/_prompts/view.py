@@ -10,7 +10,6 @@ from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of
 from faceloom.curation.exports.cutting import long_enough
 from faceloom.curation.exports.plan import read_record
-from faceloom.curation.exports.targets import target_of
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage.transfers import StorageConfig
@@ -37,7 +36,7 @@ class View:
     def of(cls, request: Request, options: ExportOptions | None, config: CurationConfig) -> "View":
         """That of the export that ``request`` asks for with these ``options``, or else of the one that the build has."""
         if request.target is not None and options is not None:
-            target, lengths = target_of(request.target, None), options.frames
+            target, lengths = options.make_target(request.target), options.frames
             crops = crops_of(target, options.size, options.framing, config.export)
         elif (export := _find_export(request.dataset)) is not None:
             record = read_record(export)

@@ -6,6 +6,7 @@ from pathlib import Path
 from faceloom.building._person.wanted import start_again
 from faceloom.building._request import Request
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._control import parse_control, with_control
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.exports.targets import TARGETS, target_of
 from faceloom.errors import UserError
@@ -29,6 +30,9 @@ def refuse_stills(request: Request, config: CurationConfig) -> None:
         raise UserError(f"--stills needs a trainer that takes pictures beside clips; give --for with one of {others}")
     if request.voice_references or (before and before.voice_references):
         raise UserError("--stills and --voice-references cannot be combined, because a picture has no voice")
+    control = parse_control(request.control) or (before.control if before else ())
+    if not with_control(trainer, target_of(trainer, None), control)._takes_stills:
+        raise UserError("--stills and --control cannot be combined, because a picture has no control video")
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
         if not is_on:
             remedy = "leave that setting on" if request.begun_with() is None else start_again(request)
