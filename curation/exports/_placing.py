@@ -7,7 +7,6 @@ from pathlib import Path
 import cv2
 
 from faceloom.curation.exports._committing import Committer
-from faceloom.curation.exports._copying import Written
 from faceloom.curation.exports._precuts import Stored, remove_precuts
 from faceloom.curation.exports._reframing import Shapes, stored_frame
 from faceloom.curation.exports._states import State
@@ -46,7 +45,7 @@ class Placer:
         if len(decided) < len(cuts) and not taker.taken:
             return None
         self.committer.commit(asked.part, cuts)
-        remove_precuts(taker.taken)  # only now, so that a repetition finds them
+        remove_precuts(taker.taken, taker._measured)  # only now, so that a repetition finds them
         outcomes = Counter("left out" if cut.unfit else "exported" for cut in decided)
         return Placed(asked.part, outcomes, len(decided) == len(cuts))
 
@@ -81,9 +80,8 @@ class _PrecutTaker(ClipCutter):
             return None
         meta = long_enough(sample, self._target.fps, self._lengths[-1])
         prompted = self._with_prompt(_judge_voices(kept, meta), sound_start_s(meta), precut.frames, has_voice=False)
-        if not precut.put(self._path("video", kept)):
+        if (written := precut.put_all(lambda part: self._path(part, kept))) is None:
             return None
         self._write_caption(prompted, {})
         self.taken.append(path)
-        written = Written(precut.key, {"video": precut.sha256}, copied=False)
         return Cut(prompted, None, None, stored_frame(meta).size, written, precut.frames, {}, kept.caption)

@@ -4,18 +4,20 @@ They are only a cache. A file is named after all that it depends on, and a clip 
 Beside each video lies a note with its checksum, so the video itself can be renamed, or copied within S3.
 """
 
+import io
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation.exports._copying import _checked, _sha256, make_key
+from faceloom.curation.exports._copying import Written, _checked, _sha256, make_key
+from faceloom.curation.exports._landmarks import MEASURED
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._s3 import copy_unchanged, is_s3, remove_many, write_video
-from faceloom.curation.exports.targets import Target
+from faceloom.curation.exports.targets import Part, Target
 from faceloom.host._files import sync_folder
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.storage import (
@@ -45,21 +47,29 @@ class Precut:
     video: bytes
     key: str
     frames: int
+    others: Mapping[Part, bytes] = field(default_factory=dict)
+    """The files that are made of its landmarks."""
 
     def to_bytes(self) -> bytes:
-        """A line of JSON, and the video."""
-        return json.dumps([self.key, self.frames]).encode() + b"\n" + self.video
+        """A line of JSON, the other files, and the video."""
+        line = json.dumps([self.key, self.frames, *([part, len(data)] for part, data in self.others.items())])
+        return b"".join([line.encode(), b"\n", *self.others.values(), self.video])
 
 
 def store_precut(path: Path, precut: bytes) -> None:
     """Write what :meth:`Precut.to_bytes` gave. The note is a line with the sha256 of the rest, and JSON."""
-    (line, _, video), etag = precut.partition(b"\n"), None
+
+    def store(file: Path, data: bytes) -> tuple[str, str | None]:
+        if is_s3(file):
+            return _sha256(data), write_video(file, data)
+        write_atomic(file, data)
+        return _sha256(data), None
+
+    stream = io.BytesIO(precut)
+    key, frames, *sizes = json.loads(stream.readline())
     make_folder(path.parent)
-    if is_s3(path):
-        etag = write_video(path, video)
-    else:
-        write_atomic(path, video)
-    note = json.dumps([*json.loads(line), _sha256(video), etag]).encode()
+    others = {part: store(path.with_suffix(f".{part}"), stream.read(size)) for part, size in sizes}
+    note = json.dumps([key, frames, *store(path, stream.read()), *([others] if others else [])]).encode()
     write_atomic(_locate_note(path), _sha256(note).encode() + b"\n" + note)
 
 
@@ -72,6 +82,8 @@ class Stored:
     frames: int
     sha256: str
     etag: str | None
+    others: Mapping[Part, tuple[str, str | None]] = field(default_factory=dict)
+    """The same two for each file beside it."""
 
     @classmethod
     def find(cls, path: Path) -> "Stored | None":
@@ -82,6 +94,15 @@ class Stored:
             remove_files([released])
             note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
+
+    def put_all(self, locate: Callable[[Part], Path]) -> Written | None:
+        """Do :meth:`put` for each of the clip's files, or for none."""
+        files: dict[Part, tuple[str, str | None]] = {**self.others, "video": (self.sha256, self.etag)}
+        for done, (part, checks) in enumerate(files.items()):
+            if not Stored(self.path.with_suffix(f".{part}"), self.key, self.frames, *checks).put(locate(part)):
+                remove_many([*map(locate, files)][:done])
+                return None
+        return Written(self.key, {part: sha256 for part, (sha256, _) in files.items()}, copied=False)
 
     def put(self, target: Path) -> bool:
         """Make ``target`` this video, or return False if that is lost or damaged. Raises ``OSError``."""
@@ -99,10 +120,10 @@ class Stored:
         return True
 
 
-def remove_precuts(paths: Sequence[Path]) -> None:
-    """Delete these videos and their notes. What cannot be deleted is left to :func:`remove_leftovers`."""
+def remove_precuts(paths: Sequence[Path], others: Sequence[Part] = ()) -> None:
+    """Delete these videos, their ``others`` and their notes. What remains is left to :func:`remove_leftovers`."""
     with suppress(OSError):
-        remove_many([*paths, *map(_locate_note, paths)])
+        remove_many([path.with_suffix(f".{kind}") for kind in ("video", *others, "note") for path in paths])
 
 
 def remove_leftovers(root: Path) -> None:
@@ -140,7 +161,8 @@ def _locate_note(path: Path) -> Path:
 
 def can_precut(target: Target, shapes: Shapes | None) -> bool:
     """Whether curation knows the crops, and the trainer needs nothing else of a source than the clip."""
-    return shapes is not None and shapes.stored and target.parts <= {"video", "caption"} and not target.together
+    is_known = shapes is not None and shapes.stored
+    return is_known and target.parts - MEASURED <= {"video", "caption"} and not target.together
 
 
 def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:

@@ -72,10 +72,12 @@ class _DraftCutter(ClipCutter):
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
         take = self._choose(kept, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock())
         take = replace(take, reader=reader if _reads_alike(probed, take.probed) else None)
-        make_folder((path := self._path("video", kept)).parent)
+        for name in self._target._files(kept.clip_id):
+            make_folder((self._out / name).parent)
         written = self._make_videos(take, self._track(take))
         assert written is not None
-        return Precut(path.read_bytes(), written.key, take.frames)
+        others = {part: self._path(part, kept).read_bytes() for part in self._measured}
+        return Precut(self._path("video", kept).read_bytes(), written.key, take.frames, others)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
         """Where the export will look for the clip."""

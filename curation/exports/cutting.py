@@ -183,7 +183,7 @@ class ClipCutter:
 
     def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
         target, how = self._target, self._compression.model_dump(mode="json")
-        options = [target.fps, target.delay, target.track, target.hears, self._lengths, how]
+        options = [target.fps, target.delay, target.track, target.hears, self._lengths, how, *self._measured]
         return precut_path(self._root, meta, checksum, [*options, self._even, self._max_repeated_share])
 
     def _with_prompt(self, kept: KeptClip, start_s: float, frames: int, *, has_voice: bool) -> KeptClip:
