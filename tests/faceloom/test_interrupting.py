@@ -65,7 +65,8 @@ def _handler_is_put_back() -> Iterator[None]:
     ],
 )
 def test_an_interrupted_command_tells_the_one_that_resumes_it(monkeypatch, capsys, line, resumed_by) -> None:
-    monkeypatch.setattr(config, "load", lambda *_: signal.raise_signal(signal.SIGINT))
+    # Not config.load: the modules that the command imports would keep the patched function for later tests.
+    monkeypatch.setattr(config.Section, "model_validate", lambda *_, **__: signal.raise_signal(signal.SIGINT))
     monkeypatch.setattr(sys, "argv", ["/opt/faceloom", *shlex.split(line)])
     with pytest.raises(SystemExit) as ended:
         cli.main()

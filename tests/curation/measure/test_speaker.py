@@ -133,6 +133,19 @@ def test_a_voice_off_screen_and_silence(tmp_path, broken):
     assert [broken(window(0, start_s)) for start_s in (1, 8)] == [None, "speaker_listens"]
 
 
+def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_dubbing(tmp_path):
+    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.settings()
+
+    def broken(window):
+        found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
+        return found and found.rule
+
+    window = scene(tmp_path, [person(0, (0, 6))], [person(1, (6, 14))])
+    assert [broken(window(0, start_s)) for start_s in (1, 4, 8, 15)] == [None, "speaker_listens", None, None]
+    assert broken(scene(tmp_path, [person(0, mouthing=True)], [person(1, (0, 20))])(0, 8)) == "voice"
+    assert broken(scene(tmp_path, [person(0, mouthing=True)], [person(1, (19, 20))])(0, 8)) == "no_speech"
+
+
 def test_audio_that_is_out_of_sync_is_measured_and_kept_and_makes_no_listener(tmp_path, broken):
     window = scene(tmp_path, [person(0, (0, 10), delay_ms=400), person(1, (10, 20), delay_ms=400)])
     assert (role(window(0, 3)), broken(window(0, 3))) == ("speaking", None)
