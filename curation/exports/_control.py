@@ -3,7 +3,9 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from faceloom.curation.exports.targets import Part, Target
+from faceloom.curation.exports import _readme
+from faceloom.curation.exports._recipes import LTX2_CACHE, LTX2_CONTROLS, LTX2_MASKS
+from faceloom.curation.exports.targets import _DIFFSYNTH, TARGETS, Part, Target
 from faceloom.errors import UserError
 
 CONTROLS: Mapping[str, Part] = {"landmarks": "control", "face-mask": "face_mask", "lip-mask": "lip_mask"}
@@ -21,4 +23,33 @@ def parse_control(given: str | Sequence[str] | None) -> tuple[str, ...]:
 
 def with_control(trainer: str, target: Target, control: Sequence[str]) -> Target:
     """``target`` with these videos beside each clip. Raises :class:`UserError` if the trainer does not read one."""
-    return replace(target, columns={**target.columns, **{CONTROLS[word]: CONTROLS[word] for word in control}})
+    target = require_control(trainer, target, control)
+    match trainer if control else None:
+        case "diffsynth":
+            # It takes the first frame of a video as the image. Wan 2.2's Fun-Control would ignore an input_image.
+            inputs = "control_video,reference_image"
+            arguments = _DIFFSYNTH.format(files=f"video,{inputs}", inputs=inputs)
+            columns: Mapping[str, Part] = {**target.columns, "reference_image": "video"}
+            return replace(target, columns=columns, arguments=arguments, _guide=_readme.guide_diffsynth_control)
+        case "videox-fun":
+            return replace(target, _guide=_readme.guide_videox_control)
+        case "musubi":
+            return replace(target, _guide=_readme.guide_musubi_control)
+        case "ltx2":
+            kinds = LTX2_CONTROLS, LTX2_MASKS, "decoded_reference_videos"
+            return replace(target, caches=(*target.caches, *(f"{LTX2_CACHE}/{kind}/{target.folder}" for kind in kinds)))
+    return target
+
+
+def require_control(trainer: str, target: Target, control: Sequence[str]) -> Target:
+    """The same with only the columns of these videos, which is what ``--check`` needs."""
+    columns = dict(target.columns)
+    for word in control:
+        part = CONTROLS[word]
+        if part not in target._controls:
+            others = ", ".join(name for name, each in TARGETS.items() if part in each._controls)
+            raise UserError(
+                f"--control {word}: {trainer} cannot train with it; leave it out, or give --for with one of {others}"
+            )
+        columns[target._controls[part]] = part
+    return replace(target, columns=columns)

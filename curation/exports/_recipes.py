@@ -46,6 +46,9 @@ class Contents:
     """False if there are only stills. Trainers stop at an empty folder of videos."""
     voice: str | None = None
     """The file of one voice, within the export."""
+    control: bool = False
+    masks: bool = False
+    """Whether clips come with a video of their landmarks, and with a mask of the face."""
 
     @property
     def frames(self) -> int:
@@ -61,6 +64,7 @@ DATASET, TRAIN_TOML, TRAIN_YAML = "dataset.toml", "train.toml", "train.yaml"
 MUSUBI_LISTS = LISTS
 LTX2_STILLS = "train_stills.yaml"
 LTX2_CACHE, LTX2_VOICES = ".precomputed", "reference_audio_latents"
+LTX2_CONTROLS, LTX2_MASKS = "reference_latents", "video_masks"
 
 
 def write_settings(path: Path, text: str, comment: str = "# {}") -> None:
@@ -144,6 +148,7 @@ def musubi(export: Contents) -> Mapping[str, str]:
         has_all = all(area(resolution) // min(size) // step * step == max(size) for size in export.sizes)
         if not export.buckets or (has_all and not (several or export.voices or export.subfolders)):
             source = f"video_directory = {quote(export.videos)}"
+            source += f"\ncontrol_directory = {quote(export.out / 'control')}" * export.control
             return {DATASET: text + dataset(resolution, export.frames, source, cache) + musubi_stills(export)}
     for size, frames in filter(export.buckets.__contains__, itertools.product(export.sizes, export.lengths)):
         bucket, name = name_bucket(size, frames, export.lengths)
@@ -165,8 +170,10 @@ def ltx2(export: Contents) -> Mapping[str, str]:
     Stills need a configuration with neither: the trainer skips samples without audio, and does not learn a given frame.
     """
     voice = f"\n    conditions:\n      - {{type: reference, latents_dir: {LTX2_VOICES}, probability: 0.9}}"
+    control = f"\n      - {{type: reference, latents_dir: {LTX2_CONTROLS}, probability: 1.0}}" * export.control
+    mask = f"\n      - {{type: mask, mask_dir: {LTX2_MASKS}, probability: 0.5}}" * export.masks
     of_clips = f"""
-    conditions:
+    conditions:{control}{mask}
       - {{type: first_frame, probability: 0.5}}
   audio:
     is_generated: true
@@ -187,6 +194,7 @@ def _configure_ltx2(export: Contents, strategy: str, name: str) -> str:
       conditions:
         - type: reference
           audio: {quote(export.out / export.voice)}"""
+        validation += "\n        # - {type: reference, video: control.mp4}  # add yours, in video_dims" * export.control
     return f"""\
 model:
   # Set these two to your weights.

@@ -26,10 +26,10 @@ LISTS = "musubi_[0-9]*x[0-9]*.jsonl"
 BRACKETS = "musubi-tuner does not find its cache in a path with [ and ]; rename the folder, and run its relocate.py"
 _STRING = r'"(?:[^"\\\n]|\\.)*"'
 _VALUE = _STRING + r"""|'(?:[^'\n]|'')*'|(?<=: )[^\s"'\[{#][^\r\n"{}]*?(?=[ \t]+#|[ \t\r]*$)"""
-_IN_LIST = re.compile(rf'("(?:video_|audio_)?path"\s*:\s*)({_STRING})')
-_OWN = re.compile(r"/(videos|images|voice|reference|cache|\.precomputed|dataset\.toml|musubi_\w+\.jsonl)(/|$)")
+_IN_LIST = re.compile(rf'("(?:video_|audio_|control_)?path"\s*:\s*)({_STRING})')
+_OWN = re.compile(r"/(videos|images|voice|reference|control|cache|\.precomputed|dataset\.toml|musubi_\w+\.jsonl)(/|$)")
 _UTF8 = "utf-8", "surrogateescape"
-_DATA_KEYS = "(?:video|image|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root"
+_DATA_KEYS = "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root"
 
 
 def quote(path: "str | Path") -> str:

@@ -24,7 +24,7 @@ from faceloom.curation.exports._tracks import OfVoice, track_faults
 from faceloom.curation.exports._voice_faults import voice_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
-from faceloom.curation.exports.loaders import AT_START, ON_ROW
+from faceloom.curation.exports.loaders import AT_START, LTX2, MUSUBI, ON_ROW
 from faceloom.curation.exports.rows import _IMAGES, Fault, Row
 from faceloom.curation.exports.targets import TEXTS, Part, Target
 from faceloom.curation.footage.given_files import image_size
@@ -121,7 +121,7 @@ def _of_still(path: Path, cells: Mapping[str, Any], listing: Listing, *, decode:
 
 def _of_decord(cells: Mapping[str, Any], listing: Listing, trial: DecordTrial) -> Iterator[Fault]:
     for column, part in listing.target.columns.items():
-        if part in ("video", "face", "pose", "driver") and isinstance(cells.get(column), str):
+        if part in ("video", "face", "pose", "driver", "control") and isinstance(cells.get(column), str):
             try:
                 # This comes first, because decord would also open playlists and what they name.
                 video = _Video(column, listing.root / cells[column])
@@ -336,6 +336,8 @@ def _of_other(
         yield from voice_reference_faults(path, column, video.path if video else None, of_voice)
     elif part == "points":
         yield from _of_points(column, path, video)
+    elif part in target._controls:
+        yield from _of_control(column, path, video, listing)
     elif part == "reference":
         size = image_size(path)
     else:
@@ -352,6 +354,28 @@ def _of_other(
         what = f"{column} is {size[0]}x{size[1]}, the video {video.width}x{video.height}"
         effect = "distorts it" if loader.same_numbers else "adds black bars to the video"
         yield Fault(what, effect, "cut it to the shape of the video")
+
+
+def _of_control(column: str, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
+    """Faults of a control video or mask, whose frames are paired with those of ``video`` by their numbers."""
+    loader, ending = listing.target.loader, path.suffix.lower()
+    # These trainers also take a folder of frames, one image, or the path of a camera.
+    is_other = path.is_dir() if loader == MUSUBI else ending in _IMAGES if loader == LTX2 else ending == ".txt"
+    if is_other and path.exists():
+        return
+    control = _Video(column, path)
+    if video is None:
+        return
+    if (control.width, control.height) != (video.width, video.height):
+        what = f"{column} is {control.width}x{control.height}, the video {video.width}x{video.height}"
+        yield Fault(what, "scales or crops it, or stops", "make it in the size of the video")
+    if control.frames != video.frames:
+        effect = loader.short_control if control.frames < video.frames else "may pair the wrong frames, or stop"
+        what = f"{column} has {control.frames} frames, the video {video.frames}"
+        yield Fault(what, effect, "make it as long as the video")
+    if control.fps and video.fps and abs(control.fps / video.fps - 1) > _RATE:
+        what = f"{column} has {control.fps:.4g} frames per second, the video {video.fps:.4g}"
+        yield Fault(what, "pairs frames of different times", "make it at the rate of the video")
 
 
 def _of_points(column: str, path: Path, video: _Video | None) -> Iterator[Fault]:

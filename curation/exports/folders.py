@@ -2,6 +2,7 @@
 
 import json
 import math
+import os
 import shlex
 import tomllib
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from faceloom.curation.exports._frames import Frames, Lengths
 from faceloom.curation.exports._moving import find_move
 from faceloom.curation.exports._relocate import LISTS, PLACES, SCRIPT, Move, find_configurations
 from faceloom.curation.exports._stills import IMAGES
-from faceloom.curation.exports.loaders import AT_START
+from faceloom.curation.exports.loaders import AT_START, VIDEOX
 from faceloom.curation.exports.rows import Fault, Row, _stills_in, beside, listed
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.errors import UserError
@@ -71,11 +72,14 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     asked = usual if frames is not None and len(usual) == 1 else None
     move = find_move(given if given.is_dir() else given.parent)
     yield from _of_move(move, target)
+    if target.together:  # what is not asked for is checked where it exists
+        unasked = {column: part for part, column in target._controls.items() if part not in target.parts}
+        target = replace(target, columns={**target.columns, **unasked}, nullable=target.nullable.union(unasked))
     if target.loader.lists:
         path = _list_in(given, Path(target.listing).stem) if given.is_dir() else given
         target = _with_optional(path, _as_named(path, target))
         listing = Listing._of(listed(path, target), target, usual, target.fps, path.parent)
-        yield replace(listing, _stills=target._takes_stills)
+        yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
     elif target.loader.settings and (path := given if given.is_file() else given / usual_name(target)).is_file():
         found = list((_datasets if target.loader.settings == "musubi" else _configured)(path, target, asked, move))
         yield from found
@@ -94,22 +98,35 @@ def _as_named(path: Path, target: Target) -> Target:
     """The target with the former names of its columns, if the list has those."""
     for column, former in target.loader.former_columns.items():
         other = replace(
-            target, columns={former if name == column else name: part for name, part in target.columns.items()}
+            target,
+            columns={former if name == column else name: part for name, part in target.columns.items()},
+            _control_columns={part: former if name == column else name for part, name in target._controls.items()},
         )
-        first = next((row.cells for row in listed(path, other) if row.cells), {})
+        first = next((row.cells for row in listed(path, replace(other, columns={})) if row.cells), {})
         if former in first and column not in first:
             target = other
     return target
 
 
-def _with_optional(path: Path, target: Target) -> Target:
+def _with_optional(path: Path, target: Target, form: str = "") -> Target:
     """The target with those of its optional columns that any row of the list has. The trainer then needs them in all."""
-    used = {
-        column: part
-        for column, part in target.optional.items()
-        if any(column in (row.cells or {}) for row in listed(path, target))
-    }
-    return replace(target, columns={**target.columns, **used})
+    optional = {**target.optional, **{column: part for part, column in target._controls.items()}}
+    found = {column for row in (listed(path, target, form) if optional else ()) for column in row.cells or ()}
+    used = {column: part for column, part in optional.items() if column in found}
+    # VideoX-Fun takes null for a black video.
+    nullable = target.nullable | (used.keys() - target.columns.keys() if target.loader == VIDEOX else set())
+    return replace(target, columns={**target.columns, **used}, nullable=nullable)
+
+
+def _pair_controls(rows: Iterator[Row], folder: Path, target: Target) -> Iterator[Row]:
+    """The rows with what musubi-tuner finds in its ``control_directory``: the video's name with any ending, or none."""
+    endings = ["", *sorted(target.loader.videos), *sorted(map(str.upper, target.loader.videos))]
+    for row in rows:
+        same = folder / row.name
+        found = (
+            next(filter(os.path.exists, map(same.with_suffix, (same.suffix, *endings))), same) if row.cells else None
+        )
+        yield replace(row, cells=row.cells and {**row.cells, "control_path": str(found)})
 
 
 def _list_in(folder: Path, usual: str) -> Path:
@@ -257,10 +274,15 @@ def _datasets(path: Path, target: Target, asked: Lengths | None, move: Move) -> 
             yield _faulty(path, target, _absent(source))
             continue
         lines = replace(target.loader, beside="", lists=(".jsonl",))
-        reader = (
-            target if folder else replace(target, loader=lines, columns={"video_path": "video", "caption": "caption"})
-        )
+        reader = replace(target, columns={"video" if folder else "video_path": "video", "caption": "caption"})
+        reader = reader if folder else _with_optional(source, replace(reader, loader=lines), ".jsonl")
         rows = _found(source, target) if folder else _follow_rows(listed(source, reader, ".jsonl"), move)
+        if folder and target._controls and (controls := dataset.get("control_directory")):
+            reader = replace(reader, columns={**reader.columns, "control_path": "control"})
+            rows = _pair_controls(rows, Path(move.follow(str(controls))), target)
+        if "control" in target.parts - reader.parts:
+            remedy = "add control_directory" if folder else "add control_path to its rows"
+            yield faulty(f"names no control videos for {source.name}", "stops", remedy)
         # From a higher rate, the trainer drops frames.
         needed = tuple(math.ceil((frames - 1) * rate / target.fps) + 1 for frames in asked or sorted(trained))
         root = Path()
@@ -269,6 +291,14 @@ def _datasets(path: Path, target: Target, asked: Lengths | None, move: Move) -> 
             first = next((row.cells for row in listed(source, reader, ".jsonl") if row.cells), {})
             root = root if Path(move.follow(str(first.get("video_path")))).exists() else source.parent
         yield replace(Listing._of(rows, reader, needed, rate, root), _folder=source.parent)
+
+
+def _exported_control(folder: Path, trainer: str) -> list[str]:
+    """The words of ``--control`` of an export for ``trainer`` in ``folder``, if there is one."""
+    with suppress(OSError, ValueError, KeyError, TypeError):
+        record = json.loads(read_bytes(folder / "export.json"))
+        return list(map(str, record["control"])) if record["trainer"] == trainer else []
+    return []
 
 
 def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None, int | None]:

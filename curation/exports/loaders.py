@@ -23,7 +23,7 @@ class Loader:
     short: str
     """For a video with too few frames."""
     short_control: str = ""
-    """For a pose or face video with too few frames."""
+    """For a pose, face or control video with too few frames."""
     short_sound: str = ""
     no_caption: str = ""
     """For a row without a caption, if that is not as :attr:`broken`."""
@@ -144,6 +144,7 @@ NEMO_TRIPLETS = Loader(
 MUSUBI = Loader(
     broken="stops",
     short="leaves it out",
+    short_control="repeats its last frame",
     videos=frozenset({".mp4", ".webm", ".avi", ".mkv", ".mov", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg"}),
     beside=".txt",
     settings="musubi",
@@ -164,6 +165,7 @@ MUSUBI_H3 = replace(
 LTX2 = Loader(
     broken="stops, or leaves it out",
     short="leaves it out, or crops it to a shorter bucket of any shape",
+    short_control="leaves the row out, or pairs the video with fewer frames of it",
     short_sound="adds silence",
     videos=frozenset(),
     lists=(".json", ".jsonl", ".csv"),
@@ -172,7 +174,7 @@ LTX2 = Loader(
     any_rate=True,
     sideways=True,
     audio_column="audio",
-    former_columns={"video": "media_path"},
+    former_columns={"video": "media_path", "reference_video": "ref_media_path"},
     mute="leaves it out of a training with audio",
     ignores_start=True,
     several_lengths=True,
@@ -211,6 +213,7 @@ DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=_PICTURE_ONLY, short_sound="
 ANY = Loader(
     broken="may stop or leave it out",
     short="may leave it out or use fewer frames",
+    short_control="may stop",
     short_sound="may lack audio at its end",
     beside=".json",
     subfolders=True,

@@ -96,6 +96,8 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
             path = Path(place, name)
             ending = path.suffix.lower()
             shown = str(path.relative_to(folder))
+            if target.together and _is_control(path, target):
+                continue
             if ending in loader.videos:
                 yield _with_caption(path, shown, target) if captions is None else _captioned(path, captions, target)
             elif ending in _OTHER_VIDEOS and loader.skips is None:
@@ -105,6 +107,11 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
             elif loader.skips is not None and path.suffix not in loader.skips:
                 fault = Fault("is no video", "opens it as an image, and leaves it out if it is none", "move it away")
                 yield Row(shown, None, (fault,))
+
+
+def _is_control(path: Path, target: Target) -> bool:
+    """Whether a file is the control video or mask of a clip beside it."""
+    return Path(path.stem).suffix[1:] in target._controls and path.suffix == ".mp4"
 
 
 def _stills_in(folder: Path, target: Target) -> Iterator[Row]:
@@ -135,10 +142,10 @@ def _with_caption(video: Path, shown: str, target: Target) -> Row:
     loader, path = target.loader, video.with_suffix(target.loader.beside)
     cells: dict[str, Any] = {"video": str(video)}
     if target.together:
-        parts: tuple[Part, ...] = ("reference", "sound", "points")
+        parts: tuple[Part, ...] = ("reference", "sound", "points", *target._controls)
         for part in parts:
             other = video.with_name(Path(target.file(part, video.stem)).name)
-            cells[part] = str(other) if other.exists() else None
+            cells[part] = str(other) if other.exists() or part in target.parts - target.nullable else None
     try:
         text = path.read_text("utf-8")
         cells["caption"] = json.loads(text)["caption"] if path.suffix == ".json" else text

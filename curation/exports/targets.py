@@ -156,13 +156,22 @@ class Target:
     """So many digits at the start of a clip's id name the subfolder of its files."""
     _guide: _readme.Guide = ""
     """What the export's README says about training."""
+    _control_columns: Mapping[Part, str] = field(default_factory=dict)
+
+    @property
+    def _controls(self) -> Mapping[Part, str]:
+        """The videos of ``--control`` that the trainer can read, each with its column."""
+        return {part: part for part in _DRAWN} if self.together else self._control_columns
+
     _packed: bool = False
     """Whether clips go into tars. Their files lie in :attr:`folder` only until then."""
 
     @property
     def _takes_stills(self) -> bool:
-        """Not with voices: LTX-2 then needs one in every row, and MiniMax-H3's task for references takes no images."""
-        return (self.recipe is not None or self.together) and "voice" not in self.parts and not self._packed
+        """Not with voices or control videos, which a trainer then needs for every sample."""
+        return self.together or (
+            (self.recipe is not None and self.parts.isdisjoint({"voice", *_DRAWN})) and not self._packed
+        )
 
     def _list_stills(self, out: Path) -> list[ExportedStill]:
         return list_stills(out) if self._takes_stills else []
@@ -270,6 +279,8 @@ class Target:
         notes = self._note_arguments(as_trainer_sees(out) if is_remote(out) else out, sizes)
         if self.recipe is _recipes.musubi and re.search(r"\[[^/]+\]", str(as_trainer_sees(out))):
             notes.append(BRACKETS)
+        if "control" in self.parts and not self.together and self.recipe is not _recipes.ltx2:
+            notes.append(f"control videos need Wan's Fun-Control; {out / _readme.README} has its commands")
         if self.recipe is _recipes.ltx2 and "voice" in self.parts:
             notes.append(_readme.LTX2_VOICE)
         if self.recipe is _recipes.ltx2 and sizes and self._list_stills(out):
@@ -308,6 +319,7 @@ class Target:
         family = _sizes.family(present, self.sizes) or present
         places = as_trainer_sees(out), as_trainer_sees(out) / self.folder
         contents = _recipes.Contents(*places, lengths, self.fps, present, family, self.multiple, "voice" in self.parts)
+        contents = replace(contents, control="control" in self.parts, masks="face_mask" in self.parts)
         of_stills = {(still.width, still.height) for still in stills}
         return replace(contents, subfolders=bool(self._digits), stills=of_stills, has_clips=has_clips or not stills)
 
@@ -458,6 +470,7 @@ TARGETS: Mapping[str, Target] = {
         arguments=_DIFFSYNTH.format(files="video", inputs="input_image"),
         **_DIFFSYNTH_SIZES,
         _guide=_readme.guide_diffsynth("Wan2.2-I2V-A14B.sh"),
+        _control_columns={"control": "control_video"},
     ),
     "diffsynth:animate1": Target(
         loader=DIFFSYNTH,
@@ -516,6 +529,7 @@ TARGETS: Mapping[str, Target] = {
         arguments=_VIDEOX,
         size_arguments=_recipes.videox_image_sizes,
         _guide=_readme.guide_videox("train_lora.sh"),
+        _control_columns={"control": "control_file_path"},
     ),
     "videox-fun:animate": Target(
         loader=VIDEOX_CONTROLLED,
@@ -576,6 +590,7 @@ TARGETS: Mapping[str, Target] = {
         settings=_MUSUBI,
         **_BY_MUSUBI,
         _guide=_readme.MUSUBI,
+        _control_columns={"control": "control_path"},
     ),
     "musubi:h3": replace(_H3, loader=MUSUBI_H3, fewest=124, most=345, **_BY_MUSUBI, _guide=_readme.guide_musubi_h3),
     "ltx2": replace(
@@ -592,6 +607,7 @@ TARGETS: Mapping[str, Target] = {
             for kind in ("latents", "audio_latents", "conditions", "decoded_videos")
         ),
         _guide=_readme.guide_ltx2,
+        _control_columns={"control": "reference_video"},
     ),
     "ai-toolkit": replace(_WAN, loader=AI_TOOLKIT, recipe=_recipes.AI_TOOLKIT_WAN, **_BY_AI_TOOLKIT),
     "ai-toolkit:ltx2": replace(_LTX2, loader=AI_TOOLKIT_AUDIO, recipe=_recipes.AI_TOOLKIT_LTX2, **_BY_AI_TOOLKIT),
@@ -778,6 +794,8 @@ def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> Non
 
 def _make_musubi_row(root: Path, target: Target, clip: _Listed) -> dict[str, object]:
     row: dict[str, object] = {"video_path": f"{root}/{target.file('video', clip.clip_id)}", "caption": clip.prompt}
+    if "control" in target.parts:
+        row["control_path"] = f"{root}/{target.file('control', clip.clip_id)}"
     if target.names_references:
         before = f"{root}/" if root.is_absolute() else ""  # a relative reference counts from the list
         voice = [{"type": "audio", "path": before + target.file("voice", clip.clip_id)}] * clip.voiced
@@ -787,7 +805,7 @@ def _make_musubi_row(root: Path, target: Target, clip: _Listed) -> dict[str, obj
 
 def _configure(target: Target, contents: _recipes.Contents, sizes: Collection[Size]) -> Mapping[str, str]:
     """The text of each configuration file by its name."""
-    is_plain = contents.has_clips and len(contents.lengths) == 1 and not contents.subfolders
+    is_plain = contents.has_clips and len(contents.lengths) == 1 and not (contents.subfolders or contents.control)
     if target.settings is not None and target._as_samples(sizes) and is_plain:
         places = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
         text = target.settings.format(**places, frames=contents.frames)

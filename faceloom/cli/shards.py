@@ -288,7 +288,7 @@ def shards_export(
         given = [name for name, value in idle.items() if value is not None]
         if given:
             raise UserError(f"--check only reads a folder; leave out {' and '.join(given)}")
-        _check(local_path(str(dataset)), trainer, frames, fps, as_json, headers_only)
+        _check(local_path(str(dataset)), trainer, frames, fps, control, as_json, headers_only)
         return
     if out is None:
         raise UserError("--out is missing; give a folder for the export, or look for mistakes in a folder with --check")
@@ -341,16 +341,27 @@ def shards_export(
             console.print(line, highlight=False, soft_wrap=True)
 
 
-def _check(given: Path, trainer: str, frames: str | None, fps: int | None, as_json: bool, headers_only: bool) -> None:
+def _check(
+    given: Path,
+    trainer: str,
+    frames: str | None,
+    fps: int | None,
+    control: str | None,
+    as_json: bool,
+    headers_only: bool,
+) -> None:
+    from faceloom.curation.exports._control import parse_control, require_control
     from faceloom.curation.exports._voice_faults import wants_speech
     from faceloom.curation.exports.check import check, wants_decord
     from faceloom.curation.exports.display import tell_faults
-    from faceloom.curation.exports.folders import exported_frames
+    from faceloom.curation.exports.folders import _exported_control, exported_frames
     from faceloom.curation.exports.targets import target_of
     from faceloom.shards._format.decisions import DECISIONS_NAME
 
-    exported = exported_frames(given if given.is_dir() else given.parent, trainer)
+    folder = given if given.is_dir() else given.parent
+    exported = exported_frames(folder, trainer)
     target, trained = target_of(trainer, fps or exported[1]), frames or exported[0]
+    target = require_control(trainer, target, parse_control(control or _exported_control(folder, trainer)))
     decord = not headers_only and wants_decord(target, lambda note: typer.echo(note, err=True))
     speech = not headers_only and wants_speech(target, lambda note: typer.echo(note, err=True))
     rows = check(given, target, trained, decord=decord, repeats=not headers_only, speech=speech)
