@@ -117,7 +117,7 @@ class Loader:
         self._limit = DamageLimit(max_damaged_share)
         self._memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
         share = global_batch // world
-        sample_nbytes = max(dataset.sample_nbytes for dataset in datasets)
+        sample_nbytes = self._estimate_sample_nbytes()
         self._ahead = min(max(1, prefetch_mib * 2**20 // (share * sample_nbytes)), _MOST_AHEAD)
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             first = next(rank_positions(consumed, global_batch, rank, world))
@@ -180,6 +180,9 @@ class Loader:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.close()
 
+    def _estimate_sample_nbytes(self) -> int:
+        return max(dataset.sample_nbytes for dataset in self._datasets)
+
     def _look(self) -> list[Gaps]:
         return [dataset._look() for dataset in self._datasets]
 
@@ -223,7 +226,7 @@ class Loader:
             dataset = self._datasets[number]
             for draw in chain([] if step else [own], self._plan._draw_others(position, number)):
                 try:
-                    dataset._read_exactly(draw.sample, partial(_read_row, dataset, batch, rows, row))
+                    dataset._read_exactly(draw.sample, partial(self._read_row, dataset, batch, rows, row))
                     return damages
                 except TakenDown:
                     continue
@@ -238,17 +241,16 @@ class Loader:
             self._emptied.add(number)
         raise _all_taken_down(self._datasets)
 
-
-def _read_row(
-    dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, npt.NDArray[np.uint8]], row: int, sample: int
-) -> None:
-    batch["__key__"][row] = dataset.key(sample)
-    with dataset._fetching(sample):
-        for name in dataset.fields:
-            if name in rows:
-                dataset.read_into(sample, name, rows[name][row])
-            else:
-                batch[name][row] = dataset.read_file(sample, name)
+    def _read_row(
+        self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
+    ) -> None:
+        batch["__key__"][row] = dataset.key(sample)
+        with dataset._fetching(sample):
+            for name in dataset.fields:
+                if name in rows:
+                    dataset.read_into(sample, name, rows[name][row])
+                else:
+                    batch[name][row] = dataset.read_file(sample, name)
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from faceloom.host._pyav import open_input
 from faceloom.shards._reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
+_MAX_RESERVED = 2 << 30
 _MAX_PIXELS = 8192 * 4352
 # The dataset may come from others, so only MP4 is read, no playlist that makes FFmpeg read other files, and only sizes
 # that fit into memory.
@@ -27,10 +28,9 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
     """
     if decoder not in ("pyav", "decord"):
         raise ValueError(f"decoder must be 'pyav' or 'decord', not {decoder!r}")
+    if decoder == "pyav":
+        return _decode_frames(video, "rgb24")
     with _opened(video) as stream:
-        if decoder == "pyav":
-            converter = VideoReformatter()  # each frame would make its own, with a thread for each core
-            return np.stack([_rgb(frame, converter) for frame in _frames(stream, _MAX_FRAMES)])
         # decord has no limits, and guesses the format from the first bytes.
         codec = stream.codec_context
         if video[4:8] != b"ftyp" or not codec or not 0 < codec.width * codec.height <= _MAX_PIXELS:
@@ -38,11 +38,50 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
         return _with_decord(video)
 
 
+def _decode_frames(video: bytes, pixels: str) -> np.ndarray:
+    """uint8 ``[T, H, W, 3]`` for ``rgb24``, and ``[T, H, W]`` for ``gray``."""
+    with _opened(video) as stream:
+        converter = VideoReformatter()  # each frame would make its own, with a thread for each core
+        frames = (_convert(frame, converter, pixels) for frame in _frames(stream, _MAX_FRAMES))
+        if (first := next(frames, None)) is None:
+            raise av.InvalidDataError(0, "it has no frames")
+        # Each frame goes to its place at once: stacking would fill twice as much fresh memory. The header may be wrong.
+        out, count = np.empty((min(stream.frames, _MAX_RESERVED // first.nbytes), *first.shape), np.uint8), 0
+        rest = itertools.chain([first], frames)
+        for frame in itertools.islice(rest, len(out)):
+            out[count] = frame
+            count += 1
+        return np.stack([*out, *more]) if (more := list(rest)) else out[:count]
+
+
+def _decode_audio(video: bytes, rate: int) -> np.ndarray:
+    """The mean of the channels at ``rate``: float32 ``[N]``, as long as the pictures, and zero where there is no audio."""
+    with _opened(video) as stream:
+        container = cast(av.container.InputContainer, stream.container)
+        audio = np.zeros(round(min(stream.frames, _MAX_FRAMES) * rate / float(stream.average_rate or 1)), np.float32)
+        if container.streams.audio:
+            resampler, at = av.AudioResampler("fltp", rate=rate), 0
+            for frame in itertools.chain(container.decode(audio=0), [None]):
+                for block in resampler.resample(frame):
+                    mono = block.to_ndarray().mean(0)[: len(audio) - at]
+                    audio[at : at + len(mono)] = mono
+                    at += len(mono)
+        return audio
+
+
+def _decode_jpeg(image: bytes) -> np.ndarray:
+    """uint8 RGB ``[H, W, 3]``."""
+    with open_input(io.BytesIO(image), _LIMITS, "jpeg_pipe") as container:
+        for frame in _frames(container.streams.video[0], 1):
+            return _convert(frame, VideoReformatter())
+    raise av.InvalidDataError(0, "it has no picture")
+
+
 def _decode_some(video: bytes, wanted: Collection[int]) -> dict[int, np.ndarray]:
     """The ``wanted`` frames of :func:`decode_video`, by their numbers. Decoding ends after the last of them."""
     with _opened(video) as stream:
         frames = enumerate(_frames(stream, max(wanted) + 1))
-        return {at: _rgb(frame, VideoReformatter()) for at, frame in frames if at in wanted}
+        return {at: _convert(frame, VideoReformatter()) for at, frame in frames if at in wanted}
 
 
 @contextmanager
@@ -59,8 +98,8 @@ def _frames(stream: av.VideoStream, most: int) -> Iterator[av.VideoFrame]:
     return itertools.islice(cast(av.container.InputContainer, stream.container).decode(stream), most)
 
 
-def _rgb(frame: av.VideoFrame, converter: VideoReformatter) -> np.ndarray:
-    return np.asarray(converter.reformat(frame, format="rgb24", threads=1).to_ndarray())
+def _convert(frame: av.VideoFrame, converter: VideoReformatter, pixels: str = "rgb24") -> np.ndarray:
+    return np.asarray(converter.reformat(frame, format=pixels, threads=1).to_ndarray())
 
 
 def _with_decord(video: bytes) -> np.ndarray:

@@ -1,8 +1,7 @@
 """The object that :func:`faceloom.open` returns. Each method imports what it needs, since a reader has few packages."""
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._opening.notebook import Sample, html_table
+from faceloom._opening.packages import explain_missing_package
 from faceloom._opening.selection import Selection
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
@@ -19,11 +19,13 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.left_out import count_reasons
 
 if TYPE_CHECKING:
+    from faceloom._opening.clips import Clips
     from faceloom._opening.streaming import SampleStream
     from faceloom.shards.cache import ShardCache
     from faceloom.shards.loader import Loader
 
 _FIRST = ("clip_id", "source_key", *IN_META, LEFT_OUT)
+_USUAL = ("video", "landmarks", "valid", "prompt")
 
 
 def open(path: str | os.PathLike[str]) -> "Dataset":  # noqa: A001
@@ -48,7 +50,7 @@ class Dataset:
     """The folder of the dataset; for a build, its ``dataset``."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        with _explain_missing_package("this storage"):
+        with explain_missing_package("this storage"):
             self.path = find_dataset(os.path.expanduser(path) if isinstance(path, str | Path) else path).absolute()  # noqa: PTH111
         SampleTable(self.path)
 
@@ -83,7 +85,7 @@ class Dataset:
 
     def sql(self, query: str) -> pa.Table:
         """Answer one SELECT over the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and ``people``."""
-        with _explain_missing_package("sql()", "faceloom"):
+        with explain_missing_package("sql()", "faceloom"):
             from faceloom.curation.audit.sql import _execute
 
         with _execute(self.path, query) as found:
@@ -108,6 +110,28 @@ class Dataset:
             return sample.decode()
         raise UserError(f"sample {which!r} was taken down, or failed in a layer of `faceloom add`; choose another one")
 
+    def torch(
+        self,
+        fields: Sequence[str] = _USUAL,
+        *,
+        where: str | None = None,
+        scope: Scope = "training",
+        audio_rate: int = 16_000,
+        cache: "ShardCache | None" = None,
+    ) -> "Clips":
+        """Decoded samples with a length and an index, for a ``DataLoader``. Only ``fields`` are read:
+
+        - ``video``: uint8 RGB ``[T, H, W, 3]``;
+        - ``landmarks``: float32 ``[T, 478, 3]``, in px of that video, with z scaled like x;
+        - ``valid``: bool ``[T]``, false for padding and where no face was measured;
+        - ``audio``: float32 ``[N]``, mono at ``audio_rate``, as long as the video;
+        - any other stored field, decoded if it is named without its extension: ``reference``, ``pose``, ``flow``;
+        - any column of :meth:`samples` with texts or numbers, such as ``prompt``. Null becomes ``""`` or NaN.
+
+        Later reviews change nothing, but takedowns do, as in :class:`ShardedDataset`. ``cache`` is as in :meth:`loader`.
+        """
+        return self._open_clips([fields] if isinstance(fields, str) else fields, where, scope, audio_rate, cache, None)
+
     def webdataset(
         self,
         fields: Sequence[str] | None = None,
@@ -125,7 +149,7 @@ class Dataset:
         ``world`` default to the values of ``torch.distributed``. ``shuffle`` is a seed, the same on all ranks, for the order
         of the shards and of the samples in each.
         """
-        with _explain_missing_package("webdataset()"):
+        with explain_missing_package("webdataset()"):
             from faceloom._opening.streaming import SampleStream
 
         table = SampleTable(self.path)
@@ -141,11 +165,13 @@ class Dataset:
         *,
         state: Mapping[str, Any] | None = None,
         seed: int = 0,
+        where: str | None = None,
         scope: Scope = "training",
+        audio_rate: int = 16_000,
         cache: "ShardCache | None" = None,
         **options: Any,
     ) -> "Loader":
-        """Endless shuffled batches of ``fields``, with ``meta.json`` as in :meth:`webdataset`.
+        """Endless shuffled batches of ``fields``, which are named as in :meth:`torch`. Its threads read and decode.
 
         Given its ``state()``, a run resumes exactly, with the samples that it began with. ``options`` go to the
         :class:`Loader`; ``rank`` and ``world`` default to the values of ``torch.distributed``. A remote dataset is read
@@ -153,11 +179,38 @@ class Dataset:
         """
         from faceloom._opening.loading import make_loader
 
-        table = SampleTable(self.path)
-        if state is None and table.record.complete and not table.count(scope):
-            raise _no_samples(table)
         fields = [fields] if isinstance(fields, str) else fields
-        return make_loader(table, scope, fields, global_batch, state, seed, cache, options)
+        clips = self._open_clips(fields, where, scope, audio_rate, cache, state)
+        return make_loader(clips, global_batch, state, seed, options)
+
+    def _open_clips(
+        self,
+        fields: Sequence[str],
+        where: str | None,
+        scope: Scope,
+        audio_rate: int,
+        cache: "ShardCache | None",
+        state: Mapping[str, Any] | None,
+    ) -> "Clips":
+        with explain_missing_package("torch()"):
+            from faceloom._opening.labelled import make_decoder, open_clips
+
+        table = SampleTable(self.path)
+        decoder = make_decoder(table, fields, audio_rate)
+        if not len(clips := open_clips(table, scope, None if state else _select(table, where), decoder, cache, state)):
+            raise _no_samples(table, where)
+        return clips
+
+    def __len__(self) -> int:
+        return self.count()
+
+    def __bool__(self) -> bool:
+        """True, even without samples."""
+        return True
+
+    def __getitem__(self, which: int | str) -> Sample:
+        """As :meth:`sample`. It opens the dataset each time, so train with :meth:`torch`."""
+        return self.sample(which)
 
     def __repr__(self) -> str:
         return f"faceloom.open({str(self.path)!r})"
@@ -182,7 +235,7 @@ class Dataset:
 def _select(table: SampleTable, where: str | None) -> pa.Array | None:
     if where is None:
         return None
-    with _explain_missing_package("where="):
+    with explain_missing_package("where="):
         from faceloom.shards._selecting.where import select_ids
 
     return select_ids(table, where)
@@ -191,13 +244,3 @@ def _select(table: SampleTable, where: str | None) -> pa.Array | None:
 def _no_samples(table: SampleTable, where: str | None = None) -> UserError:
     why = f"none meets: {where}" if where else table.training_note() or "no clip was kept"
     return UserError(f"{table.root} has no samples to read: {why}")
-
-
-@contextmanager
-def _explain_missing_package(feature: str, package: str | None = None) -> Iterator[None]:
-    try:
-        yield
-    except ModuleNotFoundError as error:
-        name = {"upath": "universal_pathlib"}.get(str(error.name), error.name)
-        remedy = f"install {package} with its dependencies" if package else f"get it with: pip install {name}"
-        raise UserError(f"{feature} needs {name}, which is not installed; {remedy}") from None

@@ -1,105 +1,70 @@
-"""Sets up the resumable :class:`Loader` for a table of samples."""
+"""Sets up the resumable :class:`Loader`, and lets its threads decode."""
 
-import hashlib
-import os
+import math
 import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from functools import lru_cache
+from collections.abc import Mapping
 from typing import Any
 
-import pyarrow as pa
-import pyarrow.parquet as pq
+import torch
 
+from faceloom._opening.clips import Clips
+from faceloom._opening.collating import Meta, collate_clips
 from faceloom._opening.ranks import find_rank
+from faceloom._opening.shapes import ShapePlan
 from faceloom.errors import UserError
-from faceloom.shards._contents.table import IN_META, SampleTable, Scope
-from faceloom.shards._format.left_out import group_by_part
-from faceloom.shards._reading import skipped
-from faceloom.shards.cache import FetchError, ShardCache, shared_cache
-from faceloom.shards.dataset import ledger_path
-from faceloom.shards.loader import Loader, resume
+from faceloom.shards.loader import Loader, _Pending, resume
 from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.shards.reader import _KNOWN_SHARDS, ShardedDataset
-from faceloom.storage.location import is_remote
+from faceloom.shards.reader import ShardedDataset
+
+_ROWS = "__rows__"
+_BYTES_PER_PIXEL = {"video": 3, "control": 3, "face_mask": 1, "lip_mask": 1}
 
 
 def make_loader(
-    table: SampleTable,
-    scope: Scope,
-    fields: Sequence[str],
-    global_batch: int,
-    state: Mapping[str, Any] | None,
-    seed: int,
-    cache: ShardCache | None,
-    options: dict[str, Any],
+    clips: Clips, global_batch: int, state: Mapping[str, Any] | None, seed: int, options: dict[str, Any]
 ) -> Loader:
     """See :meth:`faceloom.Dataset.loader`."""
     rank, world = find_rank(options.pop("rank", None), options.pop("world", None))
-    begun = state or {skipped.KEY: skipped.stored(table.record.checksum, group_by_part(table.left_out(scope)))}
-    dataset = _LabelledDataset(table, fields, cache or (shared_cache() if is_remote(table.root) else None), begun)
-    plan = Plan([DatasetShape(dataset.digest, dataset.shard_sizes)], seed, fixed_windows=False)
-    consumed = resume(state, plan) if state else 0
-    return Loader([dataset], plan, global_batch, rank=rank, world=world, consumed=consumed, **options)
+    whole, is_mixed = DatasetShape(clips._reader.digest, clips._reader.shard_sizes), len(clips.shapes) > 1
+    plan = ShapePlan(whole, clips._groups, seed, global_batch) if is_mixed else Plan([whole], seed, fixed_windows=False)
+    options = dict(rank=rank, world=world, consumed=resume(state, plan) if state else 0, **options)
+    if is_mixed or clips._decoder.is_needed:
+        return _ClipLoader(clips, plan, global_batch, **options)
+    return Loader([clips._reader], plan, global_batch, **options)
 
 
-class _CachedTable(SampleTable):
-    """Every rank needs the ledger of nearly every shard, so a node fetches each fragment once."""
+class _ClipLoader(Loader):
+    """The shape of a batch is known only when its samples are read, so the thread that reads the last one stacks them."""
 
-    def __init__(self, table: SampleTable, cache: ShardCache) -> None:
-        vars(self).update(vars(table))
-        self._cache = cache
+    def __init__(self, clips: Clips, plan: Plan, global_batch: int, **options: Any) -> None:
+        self._clips, self._finishing = clips, threading.Lock()
+        super().__init__([clips._reader], plan, global_batch, **options)
 
-    def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
-        for part in parts:
-            data, sha256 = b"", self.record.ledger[part]
-            with (
-                suppress(FetchError),
-                os.fdopen(self._cache.open(str(ledger_path(self.root, part)), sha256), "rb") as copy,
-            ):
-                data = copy.read()
-            if hashlib.sha256(data).hexdigest() == sha256:
-                rows = pq.ParquetFile(pa.BufferReader(data)).read(columns=columns, use_threads=False)
-                yield rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
-            else:  # the copy is damaged, or a takedown has changed the fragment
-                self._cache.discard(sha256)
-                yield from super()._read_ledger(columns, [part])
+    def _estimate_sample_nbytes(self) -> int:
+        per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._decoder.fields)
+        return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
 
+    def _start(self, positions: range) -> _Pending:
+        assert self._pool is not None
+        batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
+        return _Pending(batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)])
 
-class _LabelledDataset(ShardedDataset):
-    """Its ``meta.json`` has each sample's caption and person."""
-
-    def __init__(
-        self, table: SampleTable, fields: Sequence[str], cache: ShardCache | None, begun: Mapping[str, Any]
+    def _read_row(
+        self, dataset: ShardedDataset, batch: dict[str, Any], _rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
-        super().__init__(str(table.root), fields, cache=cache, resuming=begun)
-        cached = table if cache is None else _CachedTable(table, cache)
-        watch = self._watch
-        self._labelling = threading.Lock()  # or each thread would fetch the labels of a new shard
-
-        @lru_cache(maxsize=_KNOWN_SHARDS)
-        def read_labels(part: int) -> dict[str, dict[str, Any]]:
-            source = table if part in watch.gaps.parts else cached
-            return {
-                row.pop("clip_id"): row
-                for row in source.read(["clip_id", *IN_META, *table.corrected], "stored", [part]).to_pylist()
-            }
-
-        self._read_labels = read_labels
-
-    def _left_out(self) -> skipped.Stored:
-        # The checksum alone lets the run resume after the dataset has grown.
-        return super()._left_out() or skipped.stored(self._join.base, {})
-
-    def _read_file(self, i: int, field: str) -> Any:
-        value = super()._read_file(i, field)
-        if field != "meta.json":
-            return value
-        shard, row = self._locate(i)
-        with self._labelling:
-            labels = self._read_labels(self._join.parts[shard.number].base.part).get(shard.keys[row])
-        if labels is None:
-            raise UserError(
-                f"{shard.keys[row]} was taken down, but is back in its shard; run `faceloom takedown {self.root}`"
-            )
-        return value | labels
+        clip, clips = self._clips._decoder(dataset._read_sample(sample)), batch[_ROWS]
+        with self._finishing:
+            clips[row] = clip
+            if not all(clips):
+                return
+        metas = [field for field, value in clip.items() if isinstance(value, Meta)]
+        batch.update({field: [dict(each.pop(field)) for each in clips] for field in metas})
+        try:
+            stacked = collate_clips(clips)
+        except UserError:
+            if self._gaps == self._look():
+                raise
+            return  # a takedown has emptied the shape meanwhile, and the batch is read again
+        for field, value in stacked.items():
+            batch[field] = value.pin_memory() if self._memory.pin and isinstance(value, torch.Tensor) else value
+        del batch[_ROWS]

@@ -9,6 +9,7 @@ from typing import Any
 import torch.utils.data
 import webdataset
 
+from faceloom._opening.collating import Meta
 from faceloom._opening.notebook import Sample
 from faceloom._opening.ranks import find_rank
 from faceloom._opening.selection import Selection
@@ -21,6 +22,16 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
 
     def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
         webdataset.DataPipeline.__init__(self, _Share(selection, seed, rank, world))
+
+    def decode(self, *handlers: Any, **options: Any) -> Any:
+        """As in the library, but a ``DataLoader`` can batch ``meta.json``. Videos stay bytes; ``.torch()`` decodes them."""
+        return super().decode(*handlers, **options).map(_mark_meta)
+
+
+def _mark_meta(sample: dict[str, Any]) -> dict[str, Any]:
+    if type(meta := sample.get("meta.json")) is dict:
+        sample["meta.json"] = Meta(meta)
+    return sample
 
 
 class _Share:

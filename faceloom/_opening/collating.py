@@ -1,0 +1,57 @@
+"""Teaches PyTorch's default collation our two kinds of dictionary. A user's own ``collate_fn`` sees plain ones."""
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import torch
+from torch.nn.utils.rnn import pad_sequence
+from torch.utils.data import default_collate
+from torch.utils.data._utils.collate import default_collate_fn_map  # PyTorch documents it for this purpose
+
+from faceloom.errors import UserError
+
+
+class _Plain(dict[str, Any]):
+    def __reduce__(self) -> tuple[Any, ...]:
+        """``torch.load`` refuses unknown classes, but knows this one."""
+        return OrderedDict, (), None, None, iter(self.items())
+
+
+class Clip(_Plain):
+    """A decoded sample."""
+
+
+class Meta(_Plain):
+    """A ``meta.json``. Values may be null, and keys differ between samples."""
+
+
+def collate_clips(clips: Sequence[Clip], **_: object) -> dict[str, Any]:
+    """A batch. Audio is padded with silence, because frame rates may differ. Raises :class:`UserError` for mixed shapes."""
+    batch = {}
+    for field, first in clips[0].items():
+        values = [clip[field] for clip in clips]
+        shapes = sorted({tuple(each.shape) for each in values}) if isinstance(first, torch.Tensor) else []
+        if len(shapes) < 2:
+            batch[field] = default_collate(values)
+        elif field == "audio":
+            batch[field] = pad_sequence(values, batch_first=True)
+        else:
+            raise UserError(
+                f"{field} has the shapes {list(shapes[0])} and {list(shapes[-1])} in one batch; for batches of one "
+                f"shape, use DataLoader(clips, batch_sampler=clips.sampler({len(clips)}))"
+            )
+    return batch
+
+
+def _collate_metas(metas: Sequence[Meta], **_: object) -> dict[str, Any]:
+    """What PyTorch cannot stack stays a list."""
+    batch = {key: [meta.get(key) for meta in metas] for key in {key: None for meta in metas for key in meta}}
+    for key, values in batch.items():
+        with suppress(TypeError, KeyError, ValueError, RuntimeError):
+            batch[key] = default_collate(values)
+    return batch
+
+
+default_collate_fn_map.update({Clip: collate_clips, Meta: _collate_metas})
