@@ -4,19 +4,23 @@ A file is listed before it is written, and deleted before it leaves the list. So
 The caller holds the export's lease, and writes the trainer's lists. All here raises ``OSError`` and :class:`UserError`.
 """
 
-from collections.abc import Callable, Sequence
+import io
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import pyarrow as pa
+from PIL import Image, ImageOps
 
 from faceloom.curation.exports._clip_files import move_files, remove_files
 from faceloom.curation.exports._edits import is_edited, remove_copies
+from faceloom.curation.exports._recipes import DiffusionPipe, ltx2
+from faceloom.curation.exports._still_buckets import separate_sizes
 from faceloom.curation.exports._stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
-from faceloom.curation.exports._storage import find_files
-from faceloom.curation.exports.targets import ASIDE, Target
+from faceloom.curation.exports._storage import find_bytes, find_files
+from faceloom.curation.exports.targets import ASIDE, Size, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import storage
 from faceloom.shards._format.prompts import read_prompts
@@ -35,16 +39,28 @@ class StillChanges:
     removed: int = 0
     prompts: int = 0
     edited: tuple[Path, ...] = ()
+    resized: int = 0
 
 
 def follow_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], None] = lambda: None) -> StillChanges:
-    """Add, remove and recaption. ``begin`` is called before a change. The edited text of a still that goes is set aside."""
+    """Add, remove, resize and recaption. ``begin`` precedes a change. The edited text of a still that goes is set aside."""
     stills = [row for row in judge_stills(dataset) if not row["left_out"] and row["caption"]]
     before = {each.still_id: each for each in restore_list(dataset, out)}
     if not stills and not before:
         return StillChanges()
     trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
     after = {row["still_id"]: _describe(row, trigger) for row in stills}
+    if target.recipe is ltx2 or isinstance(target.recipe, DiffusionPipe):
+        sizes = separate_sizes({each.size for each in after.values()}, target.multiple)
+        after = {name: each.with_size(sizes.get(each.size, each.size)) for name, each in after.items()}
+    rows = {row["still_id"]: row for row in stills}
+    resized = [(each, after[name]) for name, each in before.items() if after.get(name, each).size != each.size]
+    stale = []
+    for (old, new), is_ours in zip(resized, _recognise(dataset, out, rows, resized), strict=True):
+        if is_ours:
+            stale.append(out / old.file)
+        else:
+            after[old.still_id] = new.with_size(old.size)
     gone = [each for each in before.values() if each.still_id not in after]
     changed = [each for each in after.values() if before.get(each.still_id, each).prompt != each.prompt]
     edited = [each for each in changed if is_edited(out / _text(each), before[each.still_id].prompt, each.prompt)]
@@ -53,10 +69,16 @@ def follow_stills(dataset: Path, out: Path, target: Target, begin: Callable[[], 
         texts = (_text(each) for each in gone if is_edited(out / _text(each), each.prompt))
         move_files(out, [(name, f"{ASIDE}/{name}") for name in texts])
         _delete(out, target, gone)
-        storage.remove_files([out / _text(each) for each in set(changed) - set(edited)])
+        storage.remove_files(stale + [out / _text(each) for each in set(changed) - set(edited)])
         _write_list(out, [*after.values()])
     added = _write_missing(dataset, out, stills, [*after.values()])
-    return StillChanges(added, len(gone), len(changed) - len(edited), tuple(out / _text(each) for each in edited))
+    return StillChanges(
+        added - len(stale),
+        len(gone),
+        len(changed) - len(edited),
+        tuple(out / _text(each) for each in edited),
+        len(stale),
+    )
 
 
 def restore_list(dataset: Path, out: Path) -> list[ExportedStill]:
@@ -92,6 +114,32 @@ def _text(still: ExportedStill) -> str:
     return f"{IMAGES}/{still.still_id}.txt"
 
 
+def _render(dataset: Path, still: ExportedStill, sha256: str, stored: Size) -> bytes:
+    """The dataset's file, which has the size ``stored``; in another size, its middle, as the trainer would take it."""
+    data = read_picture(dataset, {"file": Path(still.file).name, "sha256": sha256})
+    if still.size == stored:
+        return data
+    with Image.open(io.BytesIO(data)) as image, io.BytesIO() as file:
+        ImageOps.fit(image, still.size, Image.Resampling.LANCZOS).save(file, image.format, quality=97, subsampling=0)
+        return file.getvalue()
+
+
+def _recognise(
+    dataset: Path, out: Path, rows: Mapping[str, Still], versions: Sequence[Sequence[ExportedStill]]
+) -> list[bool]:
+    """For each still, whether its file is missing or one of its ``versions``. The user has retouched any other."""
+
+    def is_ours(at: int) -> bool:
+        row, found = rows[versions[at][0].still_id], find_bytes(out / versions[at][0].file)
+        return found is None or found in (_render(dataset, each, *_name_stored(row)) for each in versions[at])
+
+    return list(storage.map_parts(out, is_ours, range(len(versions))))
+
+
+def _name_stored(still: Still) -> tuple[str, Size]:
+    return still["sha256"], (still["width"], still["height"])
+
+
 def _delete(out: Path, target: Target, stills: Sequence[ExportedStill]) -> None:
     """Their latents go now, because a later takedown would not know that they were here."""
     if ids := {each.still_id for each in stills}:
@@ -115,9 +163,9 @@ def _write_missing(dataset: Path, out: Path, stills: Sequence[Still], listed: Se
     there = {
         f"{folder}/{name}" for folder in (IMAGES, f"{ASIDE}/{IMAGES}") for name in storage.file_names(out / folder)
     }
-    sha256 = {row["still_id"]: row["sha256"] for row in stills}
+    stored = {row["still_id"]: _name_stored(row) for row in stills}
     missing = [
-        _Missing(each, sha256[each.still_id], there & {each.file, _text(each), f"{ASIDE}/{_text(each)}"})
+        _Missing(each, stored[each.still_id], there & {each.file, _text(each), f"{ASIDE}/{_text(each)}"})
         for each in listed
         if not there.issuperset((each.file, _text(each)))
     ]
@@ -127,20 +175,20 @@ def _write_missing(dataset: Path, out: Path, stills: Sequence[Still], listed: Se
 
 class _Missing(NamedTuple):
     still: ExportedStill
-    sha256: str
+    stored: tuple[str, Size]
     there: set[str]
 
 
 def _write_files(dataset: Path, out: Path, missing: Sequence[_Missing]) -> int:
     def write(at: int) -> bool:
-        still, sha256, there = missing[at]
+        still, stored, there = missing[at]
         file, text = still.file, _text(still)
         if text not in there and f"{ASIDE}/{text}" in there:
             storage.move_file(out / ASIDE / text, out / text)
         elif text not in there:
             storage.write_atomic(out / text, still.prompt.encode())
         if file not in there:
-            storage.write_atomic(out / file, read_picture(dataset, {"file": Path(file).name, "sha256": sha256}))
+            storage.write_atomic(out / file, _render(dataset, still, *stored))
         return file not in there
 
     return sum(storage.map_parts(out, write, range(len(missing))))

@@ -22,6 +22,15 @@ class ExportedStill(NamedTuple):
     width: int
     height: int
 
+    @property
+    def size(self) -> tuple[int, int]:
+        """Of the file, in px."""
+        return self.width, self.height
+
+    def with_size(self, size: tuple[int, int]) -> "ExportedStill":
+        """The same still in another size."""
+        return self._replace(width=size[0], height=size[1])
+
 
 def list_stills(out: Path) -> list[ExportedStill]:
     """Those of the export ``out``. Raises :class:`UserError` if their table is damaged."""

@@ -35,7 +35,7 @@ class Followed:
         for what, number in clips.items():
             if number:
                 told.append(f"{number if told else counted(number, 'clip')} {what}")
-        stills = {"added": self.stills.added, "removed": self.stills.removed}
+        stills = {"added": self.stills.added, "removed": self.stills.removed, "resized": self.stills.resized}
         told += [f"{counted(number, 'still')} {what}" for what, number in stills.items() if number]
         return ", ".join(told + [f"{counted(self.prompts, 'prompt')} changed"] * bool(self.prompts))
 
