@@ -12,6 +12,7 @@ from faceloom.animation.portrait import Portrait
 from faceloom.curation.footage.given_files import naming
 from faceloom.curation.footage.video import FrameReader, Probe, probe, sample_indices
 from faceloom.errors import UserError
+from faceloom.landmarks._travel import add_travel, list_last_seen
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw, draw_clip
 from faceloom.landmarks.extract import faces_of
@@ -148,49 +149,16 @@ def drive(
         points = backend.own(record)
     else:
         points = backend.onto(record, portrait.record)
-    shown = _last_seen(seen)
+    shown = list_last_seen(seen)
     px = np.empty_like(points)
     for piece in pieces(len(points)):
         px[piece] = portrait.in_canvas(points[shown[piece]])
     if travels and motion == "relative":
-        _add_travel(px, record, shown, backend, portrait.window.valid_x0x1)
+        left, right = portrait.window.valid_x0x1
+        add_travel(px, record, shown, backend, Box(left, 0, right, HEIGHT))
     if record.smirk is not None and robust_pupils:
         _place_pupils(px, record, shown)
     return px, int((~seen).sum())
-
-
-def _add_travel(
-    points_px: NDArray[np.float32],
-    record: LandmarkRecord,
-    shown: NDArray[np.intp],
-    backend: Backend,
-    columns: tuple[int, int],
-) -> None:
-    """Move and scale the heads ``points_px`` [T, 478, 2], which turn in place, as frames ``shown`` [T] of ``record`` do.
-
-    The travel is what the driving face loses when it is put on its own first frame. It is measured in sizes of the face, and
-    stops at the edges of the picture, which fills ``columns`` of the canvas.
-    """
-    size, first = (record.width, record.height), record.frames(slice(shown[0], shown[0] + 1))
-    true_centre, true_radius = _locate(backend.own(record), shown, size)
-    held_centre, held_radius = _locate(backend.onto(record, first), shown, size)
-    centre, radius = _locate(points_px, np.arange(len(shown)), (1, 1))
-    moved = centre + (true_centre - held_centre) * radius[0] / held_radius[0]
-    low, high = np.array([columns[0], 0]) + radius[0], np.array([columns[1], HEIGHT]) - radius[0]
-    points_px -= centre[:, None]
-    points_px *= (true_radius / held_radius)[:, None]
-    points_px += moved.clip(np.minimum(low, centre), np.maximum(high, centre))[:, None]
-
-
-def _locate(
-    points: NDArray[np.float32], shown: NDArray[np.intp], size: tuple[int, int]
-) -> tuple[np.ndarray, np.ndarray]:
-    """Centre [T, 2] and root mean square radius [T, 1] of the known ``points[shown] * size``."""
-    centre, radius = np.empty((len(shown), 2)), np.empty((len(shown), 1))
-    for piece in pieces(len(shown)):
-        px = points[shown[piece]] * size
-        centre[piece], radius[piece, 0] = np.nanmean(px, axis=1), np.sqrt(np.nanvar(px, axis=1).sum(axis=1))
-    return centre, radius
 
 
 def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, shown: NDArray[np.intp]) -> None:
@@ -203,12 +171,6 @@ def _place_pupils(points_px: NDArray[np.float32], record: LandmarkRecord, shown:
             placed = carry_robustly(seen[pupil], seen[contour], own[contour])
             if np.isfinite(placed).all():
                 own[pupil] = placed
-
-
-def _last_seen(seen: NDArray[np.bool_]) -> NDArray[np.intp]:
-    """For each frame, the last one up to it that is ``seen`` [T], or else the first one after it."""
-    numbers = np.maximum.accumulate(np.where(seen, np.arange(len(seen)), -1))
-    return np.where(numbers < 0, int(seen.argmax()), numbers)
 
 
 def _check_same_shape(portrait: Portrait, driving: DrivingVideo) -> None:

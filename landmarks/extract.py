@@ -15,19 +15,24 @@ from faceloom.landmarks.landmarker import TILE_OVERLAP, TILES, Box, Face, Landma
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
 
-def extract(frames: Iterable[NDArray[np.uint8]], landmarker: Landmarker, canonical: CanonicalFace) -> LandmarkRecord:
+def extract(
+    frames: Iterable[NDArray[np.uint8]], landmarker: Landmarker, canonical: CanonicalFace, _in_place: bool = False
+) -> LandmarkRecord:
     """The record of the largest face in the first of ``frames`` that shows one, followed through the rest.
 
     Frames are uint8 RGB ``[H, W, 3]``, all of the same size, which may be any; a portrait is one frame. Each frame is
     searched around the face's last position, then everywhere. A frame without a face is NaN and not ``found``. Nothing is
     smoothed. Raises :class:`UserError` if no frame shows a face. The message has no file name, so the caller must add it.
+    With ``_in_place``, the last frame's landmarks stand in for the detector, as they do in exported clips.
     """
     points, blendshapes = [], []
     width = height = 0
     last: Box | None = None
+    face: Face | None = None
     for frame in frames:
         height, width = frame.shape[:2]
-        face = landmarker.follow(frame, last) if last else None
+        face = landmarker._in_place(frame, face) if face and _in_place else None
+        face = face or (landmarker.follow(frame, last) if last else None)
         face = face or next(iter(faces_of(frame, landmarker)), None)
         points.append(face.points if face else np.full((POINTS, 3), np.nan, np.float32))
         blendshapes.append(face.blendshapes if face else np.full(BLENDSHAPES, np.nan, np.float32))

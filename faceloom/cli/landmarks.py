@@ -6,7 +6,8 @@ from typing import Annotated, Literal
 import typer
 
 from faceloom.cli.options import DatasetFolder
-from faceloom.storage.location import local_path
+from faceloom.errors import UserError
+from faceloom.storage.location import local_path, location
 
 group = typer.Typer(
     name="landmarks",
@@ -53,21 +54,52 @@ def landmarks_render(
     typer.echo(out)
 
 
-@group.command(
-    "retarget", epilog="Example: faceloom landmarks retarget --portrait me.jpg --driving talk.mp4 --out me_talking.mp4"
-)
+@group.command("retarget", epilog="Example: faceloom landmarks retarget me.jpg talk.mp4 --like talks --out control.mp4")
 def landmarks_retarget(
-    portrait: Annotated[Path, typer.Option(help="Image of the face to animate.")],
-    driving: Annotated[Path, typer.Option(help="Video of one person, who provides the motion; sampled at 12 fps.")],
-    out: VideoOut,
+    portrait: Annotated[Path | None, typer.Option(help="Image of the face to animate.")] = None,
+    driving: Annotated[Path | None, typer.Option(help="Video of one person, who provides the motion.")] = None,
+    out: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", parser=local_path, help="MP4 file to write. Default: PORTRAIT_DRIVING.mp4."),
+    ] = None,
     style: DrawingStyle = "a1_3d",
     smoothed: Smoothed = False,
     backend: Annotated[
         Literal["mediapipe", "smirk"],
         typer.Option(help="smirk needs files that you must supply; see `faceloom models list`."),
     ] = "mediapipe",
+    files: Annotated[
+        list[Path] | None, typer.Argument(metavar="PORTRAIT DRIVING", help="Short for --portrait and --driving.")
+    ] = None,
+    like: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="EXPORT",
+            parser=location,
+            help="Folder or URL of an export or its build. Write a control video in its size, framing, rate and style, "
+            "and the portrait in the same crop. Without this, the video is a preview at 12 fps.",
+        ),
+    ] = None,
+    frames: Annotated[
+        int | None,
+        typer.Option(min=1, help="With --like: the number of frames. Default: up to those of the export's clips."),
+    ] = None,
 ) -> None:
     """Make a video of a portrait's landmarks that move like the person in a driving video."""
+    rest = iter(files or ())
+    portrait, driving = portrait or next(rest, None), driving or next(rest, None)
+    if portrait is None or driving is None or next(rest, None):
+        raise typer.BadParameter("give one portrait and one driving video, such as: me.jpg talk.mp4")
+    out = out or Path(f"{portrait.stem}_{driving.stem}.mp4")
+    if like is not None:
+        if (style, backend) != ("a1_3d", "mediapipe"):
+            raise UserError("--like draws as the export does; leave out --style and --backend")
+        from faceloom.curation.exports._driving import retarget_like
+
+        retarget_like(like, portrait, driving, out, frames, smoothed, typer.echo)
+        return
+    if frames is not None:
+        raise UserError("--frames is for control videos; add --like EXPORT, or leave it out")
     from faceloom.curation.landmark_videos import retarget
 
     retarget(portrait, driving, out, style, smoothed, backend, typer.echo)
