@@ -18,10 +18,13 @@ def draw_control(part: str, points_px: Floats, size: tuple[int, int]) -> NDArray
 
     The ``part`` is ``control``, the paper's drawing; ``face_mask``, white inside the hull of all points, since the nose of
     a turned head leaves the oval; or ``lip_mask``, white inside the outer edge of the lips.
+    ``keep_mask`` is the negative of ``face_mask``.
     """
     (width, height), points = size, points_px[:, :2]
     if part == "control":
         return draw(points, height, width)
+    if part == "keep_mask":
+        return ~draw_control("face_mask", points, size)
     points = {"face_mask": points, "lip_mask": points[_OUTER_LIPS]}[part]
     pixels = np.floor(points[np.isfinite(points).all(axis=1)]).astype(np.int32)
     mask = np.zeros((height, width, 3), np.uint8)

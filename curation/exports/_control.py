@@ -45,11 +45,15 @@ def require_control(trainer: str, target: Target, control: Sequence[str]) -> Tar
     """The same with only the columns of these videos, which is what ``--check`` needs."""
     columns = dict(target.columns)
     for word in control:
-        part = CONTROLS[word]
-        if part not in target._controls:
-            others = ", ".join(name for name, each in TARGETS.items() if part in each._controls)
+        if (part := _find_part(target, word)) is None:
+            others = ", ".join(name for name, each in TARGETS.items() if _find_part(each, word))
             raise UserError(
                 f"--control {word}: {trainer} cannot train with it; leave it out, or give --for with one of {others}"
             )
         columns[target._controls[part]] = part
     return replace(target, columns=columns)
+
+
+def _find_part(target: Target, word: str) -> Part | None:
+    part: Part = "keep_mask" if word == "face-mask" and "keep_mask" in target._controls else CONTROLS[word]
+    return part if part in target._controls else None

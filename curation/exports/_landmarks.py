@@ -26,7 +26,7 @@ from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord, inter
 from faceloom.shards._format.storage import replacement, write_atomic
 from faceloom.weights.node_models import bring_to_node
 
-MEASURED: frozenset[Part] = frozenset({"control", "face_mask", "lip_mask", "landmarks"})
+MEASURED: frozenset[Part] = frozenset({"control", "face_mask", "lip_mask", "keep_mask", "landmarks"})
 """The parts that are made of these landmarks."""
 FACE_MODELS = {"face_landmarker": "the landmarks of exported clips"}
 _MAX_GAP_S = 0.25  # as in a sample: three frames at 12 fps

@@ -23,7 +23,7 @@ LTX2_MIXED = (
 )
 _LTX2_MASKS = (
     "In half of the steps, the model is given all but the face, and learns to fill that in.\n"
-    "The face is black in `face_mask/`, because LTX-2 keeps what is white.\n\n"
+    "The face is black in `keep_mask/`, because LTX-2 keeps what is white.\n\n"
 )
 
 

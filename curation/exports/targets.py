@@ -50,7 +50,7 @@ from faceloom.storage.transfers import current
 
 Part = Literal[
     "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
-    "control", "face_mask", "lip_mask", "landmarks",
+    "control", "face_mask", "lip_mask", "keep_mask", "landmarks",
 ]  # fmt: skip
 """What a model reads of a clip.
 
@@ -64,6 +64,7 @@ Part = Literal[
 - ``voice``: the person's speech in another clip, at the rate of the video's track
 - ``control``: a video of the face's landmarks, drawn as in the paper
 - ``face_mask``, ``lip_mask``: videos that are white inside the face or the lips, and black elsewhere
+- ``keep_mask``: the negative of ``face_mask``, for a trainer that keeps what is white and learns the rest
 - ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
 """
 
@@ -169,9 +170,9 @@ class Target:
     @property
     def _takes_stills(self) -> bool:
         """Not with voices or control videos, which a trainer then needs for every sample."""
-        return self.together or (
-            (self.recipe is not None and self.parts.isdisjoint({"voice", *_DRAWN})) and not self._packed
-        )
+        if self.together:
+            return not self._packed
+        return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
 
     def _list_stills(self, out: Path) -> list[ExportedStill]:
         return list_stills(out) if self._takes_stills else []
@@ -319,7 +320,7 @@ class Target:
         family = _sizes.family(present, self.sizes) or present
         places = as_trainer_sees(out), as_trainer_sees(out) / self.folder
         contents = _recipes.Contents(*places, lengths, self.fps, present, family, self.multiple, "voice" in self.parts)
-        contents = replace(contents, control="control" in self.parts, masks="face_mask" in self.parts)
+        contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
         of_stills = {(still.width, still.height) for still in stills}
         return replace(contents, subfolders=bool(self._digits), stills=of_stills, has_clips=has_clips or not stills)
 
@@ -607,7 +608,8 @@ TARGETS: Mapping[str, Target] = {
             for kind in ("latents", "audio_latents", "conditions", "decoded_videos")
         ),
         _guide=_readme.guide_ltx2,
-        _control_columns={"control": "reference_video"},
+        # It thresholds a mask in cells of 32 px, and most lips are too small for that.
+        _control_columns={"control": "reference_video", "keep_mask": "video_mask"},
     ),
     "ai-toolkit": replace(_WAN, loader=AI_TOOLKIT, recipe=_recipes.AI_TOOLKIT_WAN, **_BY_AI_TOOLKIT),
     "ai-toolkit:ltx2": replace(_LTX2, loader=AI_TOOLKIT_AUDIO, recipe=_recipes.AI_TOOLKIT_LTX2, **_BY_AI_TOOLKIT),
