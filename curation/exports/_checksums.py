@@ -8,6 +8,7 @@ A clip appears only as a hash of its id, and counts only while the export's outc
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import pyarrow.parquet as pq
 
 from faceloom.curation._analyse.store import digest
 from faceloom.curation.exports._copying import EARLIER_SCHEMA
+from faceloom.curation.exports._packing import contents
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.outcomes import _open_fragments, is_set_aside
@@ -74,6 +76,11 @@ def _files(dataset: Path, export: Path) -> list[pa.Table]:
         return []
     folder = str(export.absolute())
 
+    @lru_cache(maxsize=2)
+    def find_packed(volume: int) -> dict[str, str]:
+        slots = contents.read_slots(export, volume, state="exported") if target._packed else None
+        return {each.clip_id: f"{folder}/shards/{each.shard}.tar/{each.clip_id}" for each in slots or ()}
+
     def of_part(part: int) -> pa.Table:
         with suppress(*_UNREADABLE):
             places = {
@@ -81,8 +88,9 @@ def _files(dataset: Path, export: Path) -> list[pa.Table]:
                 for row in read(part).to_pylist()
                 if row["outcome"] == "exported" or is_set_aside(row)
             }
+            packed = find_packed(part // contents.VOLUME_PARTS)
             files = [
-                {**row, "path": f"{place[0]}/{target.file(row['part'], place[1])}"}
+                {**row, "path": packed.get(place[1]) or f"{place[0]}/{target.file(row['part'], place[1])}"}
                 for row in _stored(dataset, part)
                 if (place := places.get(row["clip"]))
             ]

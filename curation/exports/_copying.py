@@ -1,6 +1,7 @@
 """Copies a clip's videos from the export of an earlier build, if they were made of the same and are undamaged."""
 
 import hashlib
+import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -11,13 +12,14 @@ import pyarrow as pa
 from faceloom import revisions
 from faceloom.curation._analyse.store import digest
 from faceloom.curation._cut.videos import ENCODERS
+from faceloom.curation.exports._packing.tars import read_part
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.storage.location import location
 
 _REVISION = 2
 """Raise it if the same inputs give other files."""
 EARLIER_SCHEMA = pa.schema(dict.fromkeys(("key", "part", "path", "sha256"), pa.string()))
-"""One row for each file of an earlier export that may be copied."""
+"""One row for each file of an earlier export that may be copied. In a shard, its path is ``TAR/CLIP_ID``."""
 
 
 @dataclass(frozen=True)
@@ -42,7 +44,7 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
     key = make_key(inputs)
     first, stop = (find(earlier["key"], key, key=lambda cell: cell.as_py()) for find in (bisect_left, bisect_right))
     rows = {row["part"]: row for row in earlier.slice(first, stop - first).to_pylist()}
-    files = {part: _checked(location(row["path"]), row["sha256"]) for part, row in rows.items()}
+    files = {part: _checked(row["path"], part, row["sha256"]) for part, row in rows.items()}
     whole = {part: data for part, data in files.items() if data is not None}
     if whole.keys() != paths.keys():
         write()
@@ -52,12 +54,13 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
     return Written(key, {part: rows[part]["sha256"] for part in paths}, copied=True)
 
 
-def _checked(path: Path, sha256: str) -> bytes | None:
+def _checked(path: str, part: str, sha256: str) -> bytes | None:
+    packed = re.fullmatch(r"(.+\.tar)/(\w+)", path)
     try:
-        data = read_bytes(path)
+        data = read_part(location(packed[1]), packed[2], part) if packed else read_bytes(location(path))
     except OSError:
         return None
-    return data if _sha256(data) == sha256 else None
+    return data if data is not None and _sha256(data) == sha256 else None
 
 
 def _sha256(data: bytes) -> str:

@@ -36,6 +36,8 @@ def is_edited(file: Path, *prompts: str) -> bool:
 
 def keep_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) -> list[Path]:
     """Copy the text files that differ from these ``prompts`` by clip id. Returns the copies."""
+    if target._packed:
+        return []
     files = [(out / target.file("caption", clip), text) for clip, text in prompts.items() if target.loader.beside]
     edited = map_parts(out, lambda at: is_edited(*files[at]), range(len(files)))
     return [keep_copy(out, file) for file, _ in compress(files, edited)]

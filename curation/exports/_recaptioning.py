@@ -120,7 +120,7 @@ def _rewrite(
     rows = {row["clip_id"]: row for row in fragment.to_pylist()}
     new = _renewed(dataset, part, target, lengths, [rows[clip] for clip in captions], captions)
     texts = {clip: row["caption"] for clip, row in new.items() if row["caption"] != rows[clip]["caption"]}
-    files = {clip: out / target.file("caption", clip) for clip in texts if target.loader.beside}
+    files = {clip: out / target.file("caption", clip) for clip in texts if target.loader.beside and not target._packed}
 
     def for_each_file(do: Callable[[str], object]) -> dict[str, object]:
         clips = list(files)

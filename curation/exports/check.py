@@ -18,6 +18,7 @@ from PIL import Image
 
 from faceloom.curation.exports._frames import Frames
 from faceloom.curation.exports._listening import listen
+from faceloom.curation.exports._packing.check import check_shards
 from faceloom.curation.exports._references.faults import mixed_fault, references_faults, voice_reference_faults
 from faceloom.curation.exports._repeats import repeat_fault
 from faceloom.curation.exports._tracks import OfVoice, track_faults
@@ -61,6 +62,9 @@ def check(
     Raises the errors of :func:`listings` and :class:`DecordTrial`, also while it is iterated over.
     """
     given = location(given)
+    if target._packed:
+        yield from check_shards(given)
+        return
     _skim.cache_clear()  # files may have changed since the last check
     shapes: dict[tuple[int, int], str] = {}
     by_references: dict[bool, str] = {}

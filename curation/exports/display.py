@@ -24,6 +24,7 @@ from faceloom.curation.exports.plan import ExportPlan
 from faceloom.curation.exports.rows import Row
 from faceloom.host._plural import counted
 from faceloom.runtime.failures import failure_lines
+from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.shards._format.left_out import DROPPED, IS_COPY
 from faceloom.storage.location import is_remote
 
@@ -100,7 +101,9 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         arguments = plan.target.printed(plan.out, frames, sorted(sizes))
         if "pose" in plan.target.parts and not plan.target.skeleton:
             yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
-        if is_remote(plan.out):
+        if plan.target._packed:
+            yield from _describe_shards(plan.out)
+        elif is_remote(plan.out):
             yield _how_to_fetch(plan.out)
         if arguments:
             yield f"for the trainer: {arguments}"
@@ -108,6 +111,19 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, sizes))
     if counts["exported"]:
         yield from audio_notes(plan, counts["exported"], with_words, in_chinese)
+
+
+def _describe_shards(out: Path) -> Iterator[str]:
+    if listed := find_clip_shards(out):
+        megabytes, mixed = (
+            sum(each.bytes for each in listed.shards) / 1e6,
+            sum(len(each.shapes) > 1 for each in listed.shards),
+        )
+        told = f"{counted(len(listed.shards), 'shard')}, {megabytes:,.0f} MB" + f"; {mixed} with several shapes" * bool(
+            mixed
+        )
+        yield f"for the trainer: {out}/shards/*.tar ({told})"
+        yield f"  how to read them: {out / README}"
 
 
 def _how_to_fetch(out: Path) -> str:

@@ -308,6 +308,7 @@ def _planned(
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
         if not is_new:
             followed = apply_changes(dataset, out, record, changes, relist=not retry and is_moved(out))
+            record = read_record(out) if record.target._packed else record  # incomplete if its shards must follow
     shapes = None if record.crops is None else Shapes(record.crops, config)
     samples_done, notes = sum(samples[part] for part in done), choice.notes if choice else ()
     repeats = config.video.max_repeated_share if config.quality.judge_exports else None

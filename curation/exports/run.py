@@ -13,6 +13,7 @@ from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._clip_files import changing, follow_rows, remove_unfinished
 from faceloom.curation.exports._committing import Committed, Committer
 from faceloom.curation.exports._mirror import update_catalogue
+from faceloom.curation.exports._packing.run import Packer
 from faceloom.curation.exports._placing import Placer
 from faceloom.curation.exports._precuts import can_precut
 from faceloom.curation.exports._recut import return_recut_texts
@@ -51,6 +52,8 @@ _FEW_CLIPS = 500
 """For the same reason, it puts fewer clips in place that face workers have cut."""
 _CLIPS_PER_WORKER = 100
 """They take about five minutes."""
+_MOST_LOSSES = 2
+"""A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
 _REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
 
@@ -69,6 +72,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
         self._plan, self._checksums, self._copied = plan, checksums, 0
         self._on_cluster = self._has_cut = False
+        self._losses = 0
         dataset = None if checksums is None else checksums.dataset.absolute()
         self._committer = Committer(plan.out.absolute(), plan._brief_record, dataset, current().config)
 
@@ -141,7 +145,18 @@ class ExportRunner(Runner[KeptClip, Cut]):
         )
         if samples_done != plan.samples_done:
             self.progress = Progress(plan.samples, samples_done)
+        if plan.target._packed and self._pack():
+            return self._follow_dataset()
         return bool(self._plan._parts_left)
+
+    def _pack(self) -> bool:
+        """Make the shards follow the outcomes. Returns whether clips turn out to be lost, and must be cut again."""
+        plan = self._plan
+        lost = Packer(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
+        self._losses += bool(lost)
+        if self._losses > _MOST_LOSSES:
+            raise UserError(f"clips keep vanishing from {plan.out}; all nodes must share it, and nothing may clear it")
+        return bool(lost)
 
     def name(self, kept: KeptClip) -> str:
         """The clip's name in its dataset."""

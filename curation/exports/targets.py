@@ -174,6 +174,11 @@ class Target:
             return not self._packed
         return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
 
+    @property
+    def _has_words(self) -> bool:
+        """Whether prompts or samples have what is said."""
+        return self.speech is not None or self._packed
+
     def _list_stills(self, out: Path) -> list[ExportedStill]:
         return list_stills(out) if self._takes_stills else []
 
@@ -706,6 +711,8 @@ def _write_lists(
     out: Path, target: Target, lengths: Lengths, clips: Iterable[_Listed], unchanged: bool = False
 ) -> list[Path]:
     """The same, without holding the clips in memory. See :func:`write_dataset_toml` for ``unchanged`` and the result."""
+    if target._packed:  # its list and README follow the tars
+        return []
     buckets: set[tuple[Size, int]] = set()
     lists: dict[str, IO[bytes]] = {}
     stills, clips = target._list_stills(out), iter(clips)

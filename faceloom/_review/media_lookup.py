@@ -19,6 +19,7 @@ from faceloom.curation._time import table as time_table
 from faceloom.curation.audit.page._sources import WITHHELD, find_on_disk, unreadable
 from faceloom.curation.audit.page._timelines import lost_samples
 from faceloom.curation.exports._files import audio_of, video_of
+from faceloom.curation.exports._packing.tars import find_video
 from faceloom.curation.exports._recut import find_exported_twins
 from faceloom.curation.exports.plan import RECORD, read_record
 from faceloom.curation.exports.targets import ASIDE, Part, Target
@@ -197,13 +198,18 @@ class Lookup:
         target = _target(export, version_of(export / RECORD))
         if target is not None and part not in target.parts:
             return None
-        if (file := self._open_exported(export, target, part, clip)) is None:
+        if (file := self._open_exported(export, target, part, clip, self.job.item.part)) is None:
             # The record is written again when clips have been added.
             twin = _twins(self.job.dataset, export, self._note(export / RECORD)).get(clip)
-            return self._open_exported(export, target, part, twin["clip_id"]) if twin else None
+            return self._open_exported(export, target, part, twin["clip_id"], twin["part"]) if twin else None
         return file
 
-    def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str) -> Path | None:
+    def _open_exported(self, export: Path, target: Target | None, part: Part, clip: str, block: int) -> Path | None:
+        if target is not None and target._packed:
+            self._note(export / RECORD)
+            if data := find_video(export, block, clip):
+                (copy := self.job.folder / "fetched.mp4").write_bytes(data)
+                return copy
         if not is_remote(export):
             file = (video_of if part == "video" else audio_of)(export, clip)
             return file and self._inside(export, file)

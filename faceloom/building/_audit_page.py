@@ -96,8 +96,9 @@ class _ExportFiles:
             self._twins = find_exported_twins(dataset, self.folder)
         return Export(cache(self._read_prompts), cache(self._find_video), self._read_clips)
 
-    def _find_video(self, clip: str) -> Path | None:
-        return video_of(self.folder, self._twins[clip]["clip_id"] if clip in self._twins else clip)
+    def _find_video(self, clip: str, part: int) -> Path | None:
+        twin = self._twins.get(clip, {})
+        return video_of(self.folder, twin.get("clip_id", clip), twin.get("part", part))
 
     def _read_prompts(self, part: int) -> dict[str, str]:
         # A part may not be exported yet. The export's own command reports one that is damaged.

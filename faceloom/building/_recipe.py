@@ -154,7 +154,7 @@ class Recipe:
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # what the export would leave out is not worth encoding
                 tree["measures"]["speaker"] = dict(SPEAKER_RULES)
-        if target.speech is not None:
+        if target._has_words:
             tree["measures"]["transcript"] = {}
             tree["measures"] |= transcript_settings(self._loaded(tree)).get("measures", {})
         return tree

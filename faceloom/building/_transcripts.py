@@ -39,7 +39,7 @@ class LateTranscripts:
         begun = request.begun_with()
         if begun is None or TRANSCRIPT in begun.get("measures", {}):
             return request, None
-        needed = request.target is not None and target_of(request.target, None).speech is not None
+        needed = request.target is not None and target_of(request.target, None)._has_words
         if not needed and _stored(request.dataset) is None:
             return request, None
         own = [each for each in request.overrides if each.strip().startswith(f"measures.{TRANSCRIPT}.")]

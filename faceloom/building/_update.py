@@ -28,6 +28,7 @@ from faceloom.curation.exports.plan import RECORD, _resumed
 from faceloom.errors import UserError
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.prompts import read_prompts
+from faceloom.shards._format.spreading import allowing_cluster
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -77,7 +78,8 @@ def take_steps(
             people += choice.lines()  # raises a refusal, which the page helps to understand
         copies = steps.run(Step.COPIES, find_copies, dataset) if may_have_grown else []
         stills = steps.run(Step.STILLS, update_stills, dataset, wishes, request.address, console)
-        return Updated(file_notes, people, copies, stills, steps.run(Step.EXPORT, export))
+        with allowing_cluster(request.address):  # for packing, if no clip must be cut
+            return Updated(file_notes, people, copies, stills, steps.run(Step.EXPORT, export))
 
 
 def update_export(dataset: Path, export: Path, address: str | None = None) -> list[str]:

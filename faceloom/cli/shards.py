@@ -303,6 +303,7 @@ def shards_export(
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards._format.finding import find_dataset
+    from faceloom.shards._format.spreading import allowing_cluster
     from faceloom.shards._selecting.selection import selection_of
     from faceloom.storage._runs import driving
     from faceloom.storage.transfers import attempts
@@ -314,7 +315,7 @@ def shards_export(
         note_idle({"--pairs": pairs}, f"--for {paired}")
     console = text_console()
     storage = load(ExportSettings, None, overrides or ()).storage
-    with attempts(storage), driving(storage.wait_s):
+    with attempts(storage), driving(storage.wait_s), allowing_cluster(address):
         plan = prepare(
             find_dataset(dataset),
             out,

@@ -80,7 +80,7 @@ def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> b
     return section.encode() not in card if section else _DIFFERENCE.encode() in card
 
 
-def _replace(path: Path, text: str, comment: str) -> bool:
+def _replace(path: Path, text: str, comment: str, remedy: str = "move it away, then run: faceloom card") -> bool:
     """Write ``text`` and, as a ``comment``, its hash, unless the file is there without a hash that matches."""
 
     def signed(body: bytes) -> bytes:
@@ -89,7 +89,7 @@ def _replace(path: Path, text: str, comment: str) -> bool:
     try:
         before, now = read_bytes(path) if path.exists() else b"", signed(text.encode())
         if before and before != signed(before[: -len(signed(b""))]):
-            logger.warning("%s has your own text and was not updated; move it away, then run: faceloom card", path)
+            logger.warning("%s has your own text and was not updated; %s", path, remedy)
             return False
         if before != now:
             write_atomic(path, now)
@@ -107,26 +107,32 @@ def _fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
 
 
 def _declaration(record: DatasetRecord, fields: Sequence[Field], folder: str) -> str:
+    features = [declare_field(field.name, field.dtype, field.shape) for field in fields]
+    return declare(f"Faceloom dataset {record.checksum}", f"{folder}*.{BASE_LAYER}.tar", features)
+
+
+def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> str:
     """YAML that spares ``datasets`` its guesses: of the files by their names, and of the types by the first five samples."""
     config = {
         "config_name": "default",
         # The cache of `datasets` is keyed by this declaration, so it must change when clips are added or taken down.
-        "description": f"Faceloom dataset {record.checksum}",
-        "data_files": [{"split": "train", "path": f"{folder}*.{BASE_LAYER}.tar"}],
+        "description": description,
+        "data_files": [{"split": "train", "path": tars}],
     }
-    features = [{"name": field.name, **_feature(field)} for field in fields]
-    features += [{"name": name, "dtype": "string"} for name in ("__key__", "__url__")]
+    features = [*features, *({"name": name, "dtype": "string"} for name in ("__key__", "__url__"))]
     tree = {"tags": ["webdataset", "video"], "configs": [config], "dataset_info": {"features": features}}
     return yaml.safe_dump(tree, sort_keys=False, default_flow_style=None)
 
 
-def _feature(field: Field) -> dict[str, Any]:
-    if field.shape is None:
+def declare_field(name: str, dtype: str | None, shape: Sequence[int | None] | None) -> dict[str, Any]:
+    """The feature for a member of the samples. Only an array has ``dtype`` and ``shape``."""
+    if shape is None:
         # The type `video` would need torchcodec and FFmpeg's libraries. `json` takes keys that only some samples have.
-        return {"dtype": {".mp4": "binary", ".jpg": "image", ".json": "json"}[Path(field.name).suffix]}
-    if len(field.shape) == 1:
-        return {"list": field.dtype}
-    return {"dtype": {f"array{len(field.shape)}_d": {"shape": list(field.shape), "dtype": field.dtype}}}
+        types = {".mp4": "binary", ".jpg": "image", ".json": "json", ".txt": "string"}
+        return {"name": name, "dtype": types[Path(name).suffix]}
+    if len(shape) == 1:
+        return {"name": name, "list": dtype}
+    return {"name": name, "dtype": {f"array{len(shape)}_d": {"shape": list(shape), "dtype": dtype}}}
 
 
 def _describe(record: DatasetRecord, people: pa.Table | None, root: Path) -> str:

@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import google_crc32c
 import numpy as np
@@ -13,6 +13,15 @@ from faceloom.shards._format.storage import make_folder, write_atomic
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.index import Entry, LayerIndex, _describe_tar, _encode_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, decode_field, stored_fields
+
+
+class Member(NamedTuple):
+    """A field of a sample. Only an array has ``dtype`` and ``shape``."""
+
+    field: str
+    data: bytes
+    dtype: str | None = None
+    shape: tuple[int, ...] | None = None
 
 
 def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> LayerFile:
@@ -25,19 +34,27 @@ def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str
     Raises ``ValueError`` that names the clip if a key is not a clip id or occurs twice, or if the fields are not exactly
     those of the layer, encoded by ``faceloom.shards.schema.encode_field``. Nothing is left on disk then.
     """
+    make_folder(folder / SHARD_FOLDER)
+    paths = tar_path(folder, part, layer), index_path(folder, part, layer)
+    return _describe_tar(part, layer, *write_tar(*paths, layer, _list_members(layer, samples)))
+
+
+def write_tar(
+    tar: Path, index_file: Path, layer: str, samples: Iterable[tuple[str, Sequence[Member]]]
+) -> tuple[LayerIndex, bytes]:
+    """Write a tar of any ``samples``, and then its index. Returns that, and the bytes of its file."""
     entries: list[Entry] = []
     digest = hashlib.sha256()
     nbytes = 0
 
-    def write_tar(stream: BinaryIO) -> None:
+    def write(stream: BinaryIO) -> None:
         nonlocal nbytes
-        for chunk in _tar_chunks(layer, samples, entries):
+        for chunk in _tar_chunks(samples, entries):
             stream.write(chunk)
             digest.update(chunk)
             nbytes += len(chunk)
 
-    make_folder(folder / SHARD_FOLDER)
-    write_atomic(tar_path(folder, part, layer), write_tar)
+    write_atomic(tar, write)
     index = LayerIndex(
         layer=layer,
         schema_version=SCHEMA_VERSION,
@@ -46,27 +63,17 @@ def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str
         tar_sha256=digest.hexdigest(),
         entries=tuple(entries),
     )
-    write_atomic(index_path(folder, part, layer), data := _encode_index(index))
-    return _describe_tar(part, layer, index, data)
+    write_atomic(index_file, data := _encode_index(index))
+    return index, data
 
 
-def _tar_chunks(
-    layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]], entries: list[Entry]
-) -> Iterator[bytes]:
+def _tar_chunks(samples: Iterable[tuple[str, Sequence[Member]]], entries: list[Entry]) -> Iterator[bytes]:
     """The bytes of the tar, in order. One row for each member is appended to ``entries``."""
-    fields = stored_fields(layer, ())
-    seen: set[str] = set()
     position = 0
-    for sample, (key, values) in enumerate(samples):
-        if sample == 0:
-            fields = stored_fields(layer, values)
-        shapes = _check_sample(fields, key, values, seen)
-        for field in fields:
-            data = values[field.name]
+    for sample, (key, members) in enumerate(samples):
+        for field, data, dtype, shape in members:
             offset = position + ustar.BLOCK
-            crc32c = google_crc32c.value(data)
-            shape = None if field.dtype is None else shapes[field.name]
-            entry = Entry(sample, key, field.name, offset, len(data), field.dtype, shape, crc32c)
+            entry = Entry(sample, key, field, offset, len(data), dtype, shape, google_crc32c.value(data))
             entries.append(entry)
             padding = ustar.padding(len(data))
             yield ustar.header(entry.member, len(data))
@@ -74,6 +81,20 @@ def _tar_chunks(
             yield padding
             position = offset + len(data) + len(padding)
     yield ustar.END
+
+
+def _list_members(layer: str, samples: Iterable[tuple[str, Mapping[str, bytes]]]) -> Iterator[tuple[str, list[Member]]]:
+    fields = stored_fields(layer, ())
+    seen: set[str] = set()
+    for sample, (key, values) in enumerate(samples):
+        if sample == 0:
+            fields = stored_fields(layer, values)
+        shapes = _check_sample(fields, key, values, seen)
+        members = [
+            Member(field.name, values[field.name], field.dtype, None if field.dtype is None else shapes[field.name])
+            for field in fields
+        ]
+        yield key, members
 
 
 def _check_sample(

@@ -19,7 +19,8 @@ class Export:
     """An export of the dataset. ``prompts`` gives those of a part's exported clips by id; ``video`` finds the file of one."""
 
     prompts: Callable[[int], Mapping[str, str]]
-    video: Callable[[str], Path | None]
+    video: Callable[[str, int], Path | None]
+    """By id and part."""
     clips: Callable[[Sequence[int]], pa.ChunkedArray]
     """The ids of the exported clips of some parts."""
 

@@ -250,6 +250,8 @@ class _Planner:
     def _is_whole(self, row: _Row) -> bool:
         """Whether a clip that is set aside has all files that the trainer needs. A kill may have left some unmoved."""
         target = self._target
+        if target._packed:  # it may still be in its tar, and packing finds out what is lost
+            return True
         absent = {
             "driver_caption": True,
             "caption": not target.loader.beside,

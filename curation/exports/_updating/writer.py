@@ -16,6 +16,7 @@ from faceloom.curation.exports._clip_files import changing, follow_rows, recover
 from faceloom.curation.exports._dataset_toml import is_unrecorded
 from faceloom.curation.exports._edits import keep_edited_lists, keep_edited_texts, remove_copies
 from faceloom.curation.exports._mirror import OUTCOMES, update_catalogue
+from faceloom.curation.exports._packing.run import Packer
 from faceloom.curation.exports._recaptioning import follow_captions, undo_interrupted
 from faceloom.curation.exports._record import ExportRecord, read_record
 from faceloom.curation.exports._recut import keep_recut_texts
@@ -89,13 +90,24 @@ class _Writer:
         if scope in ("review", "all") and self._changes.parts:
             self._change_prompts()
         if scope != "run":  # a run writes these when it has cut all clips
-            if self._has_changed:
+            if target._packed:
+                self._pack()
+            elif self._has_changed:
                 self._write_lists()
             update_catalogue(out)
         self._store(self._record)
         # A trainer without a known place for its cache may have one anywhere.
         caches = {each.partition("/")[0] for each in target.caches}
         return replace(self._followed, may_have_cache=not caches or not caches.isdisjoint(file_names(out)))
+
+    def _pack(self) -> None:
+        """A caller that can cut leaves the work to its run, which replaces any clip that turns out to be lost."""
+        record, changes = self._record, self._changes
+        packer = Packer(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
+        if packer.has_work:
+            self._reopen()
+            if changes.scope == "all" or packer.pack():
+                self._record = record.model_copy(update={"complete": False})
 
     def _begin(self) -> None:
         self._has_changed = True

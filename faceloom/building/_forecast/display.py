@@ -140,7 +140,7 @@ def _uncounted_options(request: Request, options: ExportOptions | None, plan: Cu
     if request.target is not None:
         if plan.done:
             yield "exporting the samples of earlier runs"
-        if target_of(request.target, None).speech and "transcript" not in plan.config.measures:
+        if target_of(request.target, None)._has_words and "transcript" not in plan.config.measures:
             yield "transcripts"
     caps = options.selection.limits if options and options.selection else {}
     saving = {"--reuse": request.reuse, "--person": request.person, **caps}

@@ -110,7 +110,7 @@ def test_the_trainer_finds_it_where_the_summary_says_and_so_does_the_audit_page(
     assert [row.faults for row in check(Path("export"), TARGETS["musubi"], 9)] == [()] * 3
     shown = export_beside(dataset)
     assert shown.prompts(1) == {c: CAPTION}
-    assert shown.video(a).read_bytes() == Path(f"export/videos/{a}.mp4").read_bytes()
+    assert shown.video(a, 0).read_bytes() == Path(f"export/videos/{a}.mp4").read_bytes()
     elsewhere = Path("export").rename(tmp_path / "elsewhere")
     assert relocate(elsewhere).returncode == 0
     assert [row.faults for row in check(elsewhere, TARGETS["musubi"], 9)] == [()] * 3
