@@ -15,6 +15,7 @@ from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features,
 from faceloom.curation._audio.roles import REVISION, keeps_silent
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.footage import _hearing
+from faceloom.curation.footage._mixing import SILENCE, peak
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._speaker import judge_window
 from faceloom.curation.measure._turns import lips_of, turns_around
@@ -136,13 +137,17 @@ class SoundConfig(Measure):
             unknown["speech_share"] = 0.0
         if not window.shot.probed.has_audio:
             return unknown
-        if self.allow_silent:
-            found = judge_window(window, self.loaded.speech, self._own_versions.lip_sync)
-            if keeps_silent(found["role"], found["speaking_s"]):
-                return dict.fromkeys(self.statistics)
+        if self.allow_silent and self._is_silent(window):
+            return dict.fromkeys(self.statistics)
         if self.own_turns:
             return unknown | _turn_statistics(window, self.loaded, self._own_versions.lip_sync)
         return unknown | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
+
+    def _is_silent(self, window: SourceWindow) -> bool:
+        """A muted track does not tell whether the person speaks."""
+        found = judge_window(window, self.loaded.speech, self._own_versions.lip_sync)
+        audio = window.audio() if keeps_silent(found["role"], found["speaking_s"]) else None
+        return audio is not None and peak(audio) > SILENCE
 
     def _read_fit(self) -> LipSync:
         return LipSync.read(self.sync_fit, self._own_versions.lip_sync)

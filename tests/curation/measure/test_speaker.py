@@ -140,7 +140,10 @@ def test_a_silent_share_lets_silence_and_listening_pass_but_no_mixture_and_no_du
         found = first_failure(Ready(config.sound.using(TOOLS))(window) | SPEAKER(window), config)
         return found and found.rule
 
-    window = scene(tmp_path, [person(0, (0, 6))], [person(1, (6, 14))])
+    muted = person(0)
+    room = muted._replace(sound=np.random.default_rng(0).normal(0, 1e-3, muted.sound.shape).astype(np.float32))
+    assert [broken(scene(tmp_path, [each])(0, 8)) for each in (muted, room)] == ["no_speech", None]
+    window = scene(tmp_path, [person(0, (0, 6))], [person(1, (6, 14)), room])
     assert [broken(window(0, start_s)) for start_s in (1, 4, 8, 15)] == [None, "speaker_listens", None, None]
     assert broken(scene(tmp_path, [person(0, mouthing=True)], [person(1, (0, 20))])(0, 8)) == "voice"
     assert broken(scene(tmp_path, [person(0, mouthing=True)], [person(1, (19, 20))])(0, 8)) == "no_speech"
