@@ -165,6 +165,12 @@ def can_precut(target: Target, shapes: Shapes | None) -> bool:
     return is_known and target.parts - MEASURED <= {"video", "caption"} and not target.together
 
 
+def can_precut_videos(target: Target, shapes: Shapes | None) -> bool:
+    """Whether a clip with landmarks can be precut but for its reference image, which a worker of the export then adds."""
+    is_known = shapes is not None and shapes.stored
+    return is_known and bool(target.parts & MEASURED) and target.parts - MEASURED == {"video", "caption", "reference"}
+
+
 def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, options: object) -> Path:
     """The file for the draft or sample with ``meta``, whose source has this ``file_checksum``."""
     drafted = {name: value for name, value in meta.items() if name not in _ADDED_LATER}

@@ -23,7 +23,7 @@ from faceloom.storage.transfers import Attempts, attempts
 
 @dataclass
 class Precutter:
-    """For an export of the dataset ``root`` that :func:`can_precut`. It raises nothing: the export cuts what is missing."""
+    """For an export of the dataset ``root`` that takes precuts. It raises nothing: the export cuts what is missing."""
 
     root: str
     target: Target

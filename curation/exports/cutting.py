@@ -25,7 +25,7 @@ from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
-from faceloom.curation.exports._precuts import precut_path
+from faceloom.curation.exports._precuts import Stored, can_precut_videos, precut_path, remove_precuts
 from faceloom.curation.exports._references.origins import Kind, Origin
 from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
@@ -170,7 +170,7 @@ class ClipCutter:
             if target.paired:
                 self._write_driver(take, clock)
         with clock.step("cut"):
-            written = self._make_videos(take, track)
+            written = self._take_precut(kept, sample) or self._make_videos(take, track)
             origins: dict[Kind, Origin] = {}
             if "reference" in target.parts and (origin := self._write_reference(take)):
                 origins["reference"] = origin
@@ -180,6 +180,16 @@ class ClipCutter:
             kept = self._with_prompt(kept, take.sound_start_s, take.frames, has_voice=voice is not None)
             self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
+
+    def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Written | None:
+        """None if no intact one waits. Only a build's export, which has checksums, may take them."""
+        if self._earlier is None or not can_precut_videos(self._target, self._shapes):
+            return None
+        if (precut := Stored.find(self._precut_path(sample, kept._judged.checksum if kept._judged else None))) is None:
+            return None
+        written = precut.put_all(lambda part: self._path(part, kept))
+        remove_precuts([precut.path], self._measured)
+        return written
 
     def _precut_path(self, meta: dict[str, Any], checksum: str | None) -> Path:
         target, how = self._target, self._compression.model_dump(mode="json")

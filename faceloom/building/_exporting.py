@@ -15,7 +15,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports._checksums import Checksums
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._frames import as_option
-from faceloom.curation.exports._precuts import can_precut, remove_leftovers
+from faceloom.curation.exports._precuts import can_precut, can_precut_videos, remove_leftovers
 from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of
@@ -57,7 +57,7 @@ def make_precutter(request: Request, options: ExportOptions | None, config: Cura
         return None
     target = options.make_target(request.target)
     crops = crops_of(target, options.size, options.framing, config.export)
-    if crops is None or not can_precut(target, shapes := Shapes(crops, config)):
+    if crops is None or not (can_precut(target, shapes := Shapes(crops, config)) or can_precut_videos(target, shapes)):
         return None
     return Precutter(str(request.dataset.absolute()), target, options.frames, shapes)
 

@@ -48,7 +48,8 @@ def forecast_lines(
     footage, gpu = footage.lasting(3600 * hours) if hours else footage, gpu_of(hardware)
     work = curation_work(footage, plan.config, gpu or A800, COSTS)
     if request.target is not None and options is not None:
-        is_precut = make_precutter(request, options, plan.config) is not None
+        precutter = make_precutter(request, options, plan.config)
+        is_precut = precutter is not None and "reference" not in precutter.target.parts  # which needs the source again
         work = with_export(work, options.make_target(request.target), options, COSTS, is_precut=is_precut)
     load = _load_of(plan, footage, work, hours).with_stills(request.stills, len(request.person or ()))
     besides = overhead.estimate_overhead(load, max(1, len(hardware.nodes)), max(1.0, hardware.total("CPU")))

@@ -10,6 +10,7 @@ from faceloom.building._forecast.footage import Footage
 from faceloom.building._forecast.gpus import GpuKind
 from faceloom.building._request import ExportOptions
 from faceloom.curation.config import CurationConfig, _list_packaged
+from faceloom.curation.exports._landmarks import MEASURED
 from faceloom.curation.exports._sizes import area
 from faceloom.curation.exports.cutting import _has_skeleton
 from faceloom.curation.exports.targets import Target
@@ -24,6 +25,10 @@ _WHISPER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
 """CPU seconds per second of audio, by bench.transcripts."""
 _SKELETON_S = 0.026 * 30
 """CPU seconds per exported second, by bench.skeleton."""
+_LANDMARKS_S, _DRAWING_S = 0.008, 13.0
+"""CPU seconds per exported frame, and per gigapixel of a control video or mask: the parts of bench.control_cost's time."""
+_FRAME_BYTES = {"control": 4600, "face_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
+"""The videos' are means of four real clips at 480p."""
 _TOKENS_PER_S = 4
 """Of speech; an assumption."""
 
@@ -84,9 +89,10 @@ def with_export(work: Work, target: Target, options: ExportOptions, costs: Costs
     gigapixels = clips * length * pixels / 1e9
     second_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
     export_s = gigapixels * costs.export_s + second_s * clips * length / target.fps
-    return replace(
-        work, export_s=export_s, export_bytes=gigapixels * costs.export_bytes, clips=clips, is_precut=is_precut
-    )
+    if measured := target.parts & MEASURED:
+        export_s += clips * length * (_LANDMARKS_S + _DRAWING_S * len(measured - {"landmarks"}) * area(size) / 1e9)
+    export_bytes = gigapixels * costs.export_bytes + clips * length * sum(_FRAME_BYTES[part] for part in measured)
+    return replace(work, export_s=export_s, export_bytes=export_bytes, clips=clips, is_precut=is_precut)
 
 
 def feature_bytes(config: CurationConfig) -> int:

@@ -128,6 +128,9 @@ def test_an_export_counts_by_its_pixels(take, clips):
     work = with_export(Work(1000, 0, 0), target_of("musubi", None), options, COSTS)
     gigapixels = clips * 81 * 1280 * 720 / 1e9
     assert (work.export_s, work.export_bytes) == pytest.approx((40 * gigapixels, 5e7 * gigapixels))
+    controlled = replace(options, control=("landmarks",)).make_target("musubi")
+    more = with_export(Work(1000, 0, 0), controlled, options, COSTS)
+    assert (more.export_s > work.export_s, more.export_bytes > work.export_bytes) == (True, True)
 
 
 def test_gpus_are_known_by_the_names_of_their_driver_and_of_ray():
