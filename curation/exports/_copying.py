@@ -44,7 +44,7 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
     key = make_key(inputs)
     first, stop = (find(earlier["key"], key, key=lambda cell: cell.as_py()) for find in (bisect_left, bisect_right))
     rows = {row["part"]: row for row in earlier.slice(first, stop - first).to_pylist()}
-    files = {part: _checked(row["path"], part, row["sha256"]) for part, row in rows.items()}
+    files = {part: _checked(row["path"], row["sha256"], part) for part, row in rows.items()}
     whole = {part: data for part, data in files.items() if data is not None}
     if whole.keys() != paths.keys():
         write()
@@ -54,8 +54,8 @@ def copy_or_write(earlier: pa.Table, inputs: object, paths: Mapping[str, Path], 
     return Written(key, {part: rows[part]["sha256"] for part in paths}, copied=True)
 
 
-def _checked(path: str, part: str, sha256: str) -> bytes | None:
-    packed = re.fullmatch(r"(.+\.tar)/(\w+)", path)
+def _checked(path: str | Path, sha256: str, part: str = "video") -> bytes | None:
+    packed = re.fullmatch(r"(.+\.tar)/(\w+)", str(path))
     try:
         data = read_part(location(packed[1]), packed[2], part) if packed else read_bytes(location(path))
     except OSError:

@@ -27,7 +27,7 @@ _SKELETON_S = 0.026 * 30
 """CPU seconds per exported second, by bench.skeleton."""
 _LANDMARKS_S, _DRAWING_S = 0.008, 13.0
 """CPU seconds per exported frame, and per gigapixel of a control video or mask: the parts of bench.control_cost's time."""
-_FRAME_BYTES = {"control": 4600, "face_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
+_FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
 """The videos' are means of four real clips at 480p."""
 _TOKENS_PER_S = 4
 """Of speech; an assumption."""
