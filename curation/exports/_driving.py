@@ -12,7 +12,7 @@ from faceloom.curation._framing.crop import CropConfig, head_boxes, render_windo
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
 from faceloom.curation._framing.neighbours import corners
 from faceloom.curation._vision.character import CharacterConfig, face_height_px
-from faceloom.curation.exports._landmarks import _MAX_GAP_S, MEASURED, write_control
+from faceloom.curation.exports._landmarks import _MAX_GAP_S, write_control
 from faceloom.curation.exports._record import RECORD, ExportRecord, read_record
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image
@@ -55,7 +55,7 @@ def retarget_like(
     # Only its portrait tells such a video from an exported clip.
     refuse_foreign(out, lambda path: image.exists() and is_video(path), inputs=(portrait, driving))
     refuse_foreign(image, _is_portrait, inputs=(portrait, driving))
-    if not target.parts & MEASURED:
+    if not target.parts & {"control", "landmarks"}:
         report(f"note: {export} has no control videos; to train on some, export with --control landmarks")
     picture = read_image(portrait)
     with FaceReader("mediapipe", "faceloom landmarks retarget") as reader:

@@ -65,7 +65,8 @@ MUSUBI = (
 
 def _introduce_inference(export: Contents) -> str:
     return (
-        "To animate `portrait.png`, make `control.mp4` for it with `faceloom landmarks retarget`.\n"
+        "To animate a portrait, run `faceloom landmarks retarget me.jpg talk.mp4 --like $EXPORT --out control.mp4`.\n"
+        "It also writes `control_portrait.png`, and prints the size and the number of frames to use.\n"
         f"For {export.frames} frames of {spelled(export.sizes[:1])}"
     )
 
@@ -88,7 +89,7 @@ def guide_musubi_control(export: Contents) -> str:
         + f"{_introduce_inference(export)}:"
         + _show(
             f"python src/musubi_tuner/wan_generate_video.py {model} {encoders} {_T5} "
-            "--lora_weight lora/faces.safetensors --image_path portrait.png --control_path control.mp4 "
+            "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4 "
             f"--video_size {height} {width} --video_length {export.frames} --fps {export.fps} {_PROMPT} --save_path results"
         )
     )
@@ -135,7 +136,7 @@ def _guide_ltx2_inference(export: Contents) -> str:
     return f"{_introduce_inference(export)}, which the pipeline's second stage doubles in size:" + _show(
         "python -m ltx_pipelines.ic_lora --distilled-checkpoint-path models/ltx-2-distilled.safetensors "
         "--spatial-upsampler-path models/ltx-2-spatial-upscaler.safetensors --gemma-root models/gemma "
-        "--lora outputs/faces/checkpoints/lora_weights_step_02000.safetensors 1.0 --image portrait.png 0 1.0 "
+        "--lora outputs/faces/checkpoints/lora_weights_step_02000.safetensors 1.0 --image control_portrait.png 0 1.0 "
         f"--video-conditioning control.mp4 1.0 --width {2 * width} --height {2 * height} --num-frames {export.frames} "
         f"--frame-rate {export.fps} {_PROMPT} --output-path result.mp4"
     )
@@ -169,7 +170,8 @@ def guide_diffsynth_control(export: Contents) -> str:
         f"{_introduce_inference(export)}, end the following script with these lines after `load_lora`, and run it:"
         + _show(
             f'control = VideoData("control.mp4", {size})',
-            'video = pipe(prompt="A person talks to the camera.", reference_image=Image.open("portrait.png").convert("RGB"),',
+            'video = pipe(prompt="A person talks to the camera.",',
+            '    reference_image=Image.open("control_portrait.png").convert("RGB"),',
             f"    control_video=[control[i] for i in range({export.frames})], {size}, num_frames={export.frames})",
             f'save_video(video, "result.mp4", fps={export.fps})',
             language="python",
@@ -184,7 +186,7 @@ def guide_videox_control(export: Contents) -> str:
     return guide_videox("train_control_lora.sh", "wan2.2_fun") + (
         f"\n\n{_introduce_inference(export)}, set `lora_path`, `prompt` and these in the following script, and run it:"
         + _show(
-            'control_video = "control.mp4"\nref_image = "portrait.png"',
+            'control_video = "control.mp4"\nref_image = "control_portrait.png"',
             f"sample_size = {[height, width]}\nvideo_length = {export.frames}",
             language="python",
         ).rstrip()
