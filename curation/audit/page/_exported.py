@@ -42,6 +42,6 @@ def exported_preview(export: Export, row: Mapping[str, Any]) -> Preview:
 
 
 def _video(export: Export, row: Mapping[str, Any]) -> Path:
-    if (video := export.video(row["clip_id"], row["part"])) is None:
+    if (video := export.video(row["clip_id"], row[PART])) is None:
         raise FileNotFoundError("the video of this clip is missing from the export")
     return video
