@@ -121,9 +121,9 @@ def _read_motion(
     if most < (frames or 2):
         needed = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
         raise UserError(f"it has only {counted(len(shown), 'frame')} at {target.fps} per second, and {needed}")
-    if frames is None and most > (frames := min(most, record.frames)):
-        report(f"note: taking the first {frames / target.fps:.1f} s of {driving}; for all, add --frames {most}")
-    pictures = FrameReader(probed).frames(shown[:frames])
+    if frames is None and most > record.frames:
+        report(f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {most}")
+    pictures = FrameReader(probed).frames(shown[: frames or min(most, record.frames)])
     if (block := min(probed.width, probed.height) // _SHORT_SIDE) > 1:
         height, width = (side // block * block for side in (probed.height, probed.width))
         pictures = (block_means(each[:height, :width], block) for each in pictures)

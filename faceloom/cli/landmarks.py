@@ -89,7 +89,7 @@ def landmarks_retarget(
     rest = iter(files or ())
     portrait, driving = portrait or next(rest, None), driving or next(rest, None)
     if portrait is None or driving is None or next(rest, None):
-        raise typer.BadParameter("give one portrait and one driving video, such as: me.jpg talk.mp4")
+        raise UserError("give one portrait and one driving video, such as: me.jpg talk.mp4")
     out = out or Path(f"{portrait.stem}_{driving.stem}.mp4")
     if like is not None:
         if (style, backend) != ("a1_3d", "mediapipe"):
