@@ -1,6 +1,12 @@
 """The reader compared with its peers: the same samples in each format, read from memory by one process.
 
     python -m bench.reader [--samples 192] [--shards 12] [--repeats 5] [--peers DIR] [--keep]
+    python -m bench.reader --decode BUILD EXPORT [--samples 192] [--repeats 5]
+
+``--decode`` compares ``.torch()`` with PyAV alone, on the first samples of each dataset or export. PyAV has the videos in
+memory, and turns each into RGB arrays with one thread and one converter. It either stacks them, as a trainer must, or only
+keeps a list. ``.torch()`` also reads, checks, and adds landmarks, ``valid`` and the prompt; it is opened anew for each round.
+They take turns on each clip, and are timed in CPU seconds. The rest of this text is about the first command.
 
 A sample is 6.5 MB of random bits in the five arrays of a training step: video and landmark latents (bfloat16
 [16,13,60,90] each), the reference latent (bfloat16 [16,1,60,90]), face tokens (float16 [729,1152]) and flow ([13,60,90]).
@@ -46,6 +52,7 @@ mosaicml-streaming requires transformers<5. Other versions of a peer or of torch
 
 import argparse
 import importlib.metadata
+import io
 import json
 import os
 import platform
@@ -58,12 +65,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import cycle, islice, permutations
 from pathlib import Path
 from typing import Any
 
+import av
+import numpy as np
+from av.video.reformatter import VideoReformatter
 from rich.console import Console
 from rich.table import Table
 
+import faceloom
 from bench.peers import samples
 
 MEMORY = Path("/dev/shm")  # noqa: S108 the point is to measure the loaders and not a disk
@@ -169,7 +181,13 @@ def main() -> None:
     )
     parser.add_argument("--peers", type=Path, help="folder with the peers' virtual environments")
     parser.add_argument("--keep", action="store_true", help="leave the samples in /dev/shm, and say where")
+    parser.add_argument("--decode", nargs="+", metavar="PATH", help="compare .torch() with PyAV on these instead")
     args = parser.parse_args()
+    if args.decode:
+        console.print(machine())
+        for path in args.decode:
+            compare_decoding(path, args.samples, args.repeats)
+        return
     # Whole shards of whole batches: else some loaders would drop a batch at an epoch's end, and others not.
     if args.samples <= 0 or args.shards <= 0 or args.samples % (4 * args.shards):
         parser.error("--samples must be a multiple of 4 × --shards")
@@ -199,6 +217,38 @@ def main() -> None:
         print_rates(fields, runs[fields])
     print_starts(contenders, runs["all"], resumed, saved, delivered)
     print_goals(runs)
+
+
+def compare_decoding(path: str, most: int, repeats: int) -> None:
+    """Print the rates of ``.torch()`` and of PyAV alone."""
+    opened = faceloom.open(path)
+    videos = [sample["video.mp4"] for sample in islice(iter(opened.torch("video.mp4")), most)]
+    if not np.array_equal(opened.torch()[0]["video"], decode_alone(videos[0])):
+        raise SystemExit(f"{path}: .torch() gives other pixels than PyAV")
+    readers: dict[str, Callable[[int], object]] = {
+        "PyAV, stacked": lambda at: np.stack(decode_alone(videos[at])),
+        "PyAV, a list": lambda at: decode_alone(videos[at]),
+    }
+    spent = {name: [0.0] * repeats for name in (".torch()", *readers)}
+    orders = cycle(permutations(spent))
+    for number in range(repeats):
+        readers[".torch()"] = opened.torch().__getitem__
+        for at in range(len(videos)):
+            for name in next(orders):
+                began = time.process_time()
+                readers[name](at)
+                spent[name][number] += time.process_time() - began
+    console.print(opened.torch())
+    rates = {name: Figure(tuple(len(videos) / each for each in rounds)) for name, rounds in spent.items()}
+    for name, rate in rates.items():
+        console.print(f"{name}: {rate.text(2)} clips per CPU second; ours ÷ it: {rates['.torch()'].per(rate).text(2)}")
+
+
+def decode_alone(video: bytes) -> list[np.ndarray]:
+    """The frames in RGB."""
+    with av.open(io.BytesIO(video), "r") as file:
+        file.streams.video[0].codec_context.thread_count, converter = 1, VideoReformatter()
+        return [converter.reformat(frame, format="rgb24", threads=1).to_ndarray() for frame in file.decode(video=0)]
 
 
 def check(bench: Bench, contenders: Sequence[Contender]) -> dict[Contender, int]:

@@ -48,7 +48,7 @@ from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import added_layer_of, amended_meta
 from faceloom.shards.plan import _draw_numbers
-from faceloom.shards.schema import FIELDS, FLOW_LAYER, TOKENS_LAYER
+from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER
 
 logger = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ if not WINDOWS:
 _NAMED = 20
 _T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
-_TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", "float16", "bfloat16", "float32")}
+_TORCH_DTYPES = {name: getattr(torch, name) for name in ("bool", "uint16", "float16", "bfloat16", "float32")}
 
 
 class ShardedDataset:
@@ -118,8 +118,11 @@ class ShardedDataset:
         join = Join.load(files, layers, expect or {}, [*(begun or ()), UNNAMED] if resuming else ())
         self._watch = Watch(files.root, join.base, seen=join.latest, gaps=join.gaps, looked=looked, cache=cache)
         self._join = join.without(skipped.to_skip(join, leave_out=leave_out, begun=begun))
-        self._ends = list(accumulate(self.shard_sizes))
         self._is_named = leave_out or join.has_history
+        self._begin()
+
+    def _begin(self) -> None:
+        self._ends = list(accumulate(self.shard_sizes))
         self._thread = threading.local()
         self._forget_files()
         if self.excluded_count:
@@ -406,7 +409,7 @@ class ShardedDataset:
                 fields, first = shard.fields, min(set(range(size)) - shard.gaps)
                 shapes = {field: fields[field].shape(first) for field in fields}
                 arrays = {
-                    field: (_TORCH_DTYPES[str(FIELDS[self._names[field].field].dtype)], shape)
+                    field: (_TORCH_DTYPES[str(fields[field].rows.dtype)], shape)
                     for field, shape in shapes.items()
                     if shape is not None
                 }

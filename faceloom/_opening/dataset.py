@@ -17,6 +17,8 @@ from faceloom.shards._contents.columns import LEFT_OUT
 from faceloom.shards._contents.table import IN_META, SampleTable, Scope
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.left_out import count_reasons
+from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
+from faceloom.storage.location import location
 
 if TYPE_CHECKING:
     from faceloom._opening.clips import Clips
@@ -29,8 +31,21 @@ _USUAL = ("video", "landmarks", "valid", "prompt")
 
 
 def open(path: str | os.PathLike[str]) -> "Dataset":  # noqa: A001
-    """Open a build or a dataset, in a folder or at a URL. Raises :class:`UserError` if there is none, or a file is lost."""
-    return Dataset(path)
+    """Open a build, a dataset or an export for ``webdataset``, in a folder or at a URL.
+
+    Raises :class:`UserError` if there is none, or a file is lost.
+    """
+    try:
+        return Dataset(path)
+    except UserError as error:
+        if not str(error).startswith("no readable dataset"):
+            raise
+        refusal = error
+    from faceloom._opening.export import find_export
+
+    if (export := find_export(_locate(path))) is None:
+        raise refusal
+    return export
 
 
 class Dataset:
@@ -51,7 +66,7 @@ class Dataset:
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
-            self.path = find_dataset(os.path.expanduser(path) if isinstance(path, str | Path) else path).absolute()  # noqa: PTH111
+            self.path = find_dataset(_locate(path)).absolute()
         SampleTable(self.path)
 
     def count(self, scope: Scope = "training") -> int:
@@ -125,8 +140,10 @@ class Dataset:
         - ``landmarks``: float32 ``[T, 478, 3]``, in px of that video, with z scaled like x;
         - ``valid``: bool ``[T]``, false for padding and where no face was measured;
         - ``audio``: float32 ``[N]``, mono at ``audio_rate``, as long as the video;
+        - ``control``, like ``video``; ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
         - any other stored field, decoded if it is named without its extension: ``reference``, ``pose``, ``flow``;
         - any column of :meth:`samples` with texts or numbers, such as ``prompt``. Null becomes ``""`` or NaN.
+          An export has the keys of its ``meta.json`` instead.
 
         Later reviews change nothing, but takedowns do, as in :class:`ShardedDataset`. ``cache`` is as in :meth:`loader`.
         """
@@ -223,6 +240,7 @@ class Dataset:
         summary = {
             "dataset": self.path,
             "training gets": counted(table.count(), "sample", grouped=True),
+            "each sample": f"{FRAMES} frames, {HEIGHT} px high and {WIDTH} wide; an export has its own shapes",
             "left out": count_reasons(left_out),
             "stored": f"{counted(table.count('stored'), 'sample', grouped=True)}, {size}",
             "people with samples": len(people),
@@ -230,6 +248,10 @@ class Dataset:
             "licences": ", ".join(record.licences),
         }
         return html_table(summary)
+
+
+def _locate(path: str | os.PathLike[str]) -> Path:
+    return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
 
 
 def _select(table: SampleTable, where: str | None) -> pa.Array | None:

@@ -17,6 +17,8 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 META, _VIDEO, _CODES = "meta.json", "video.mp4", "landmarks.u16.npy"
+_DRAWN = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
+"""With the word of ``--control`` that adds each to an export."""
 _MEDIA = (".mp4", ".jpg")
 
 
@@ -34,17 +36,21 @@ class Decoder:
             raise UserError(f"audio_rate={audio_rate!r}: give the samples per second, such as 16000")
         own = {name.partition(".")[0]: name for name in stored}
         own = own | {"audio": _VIDEO, "valid": own.get("valid", META)}
+        own |= dict.fromkeys(_DRAWN if _CODES in stored else (), _CODES)
         sources = dict.fromkeys(keys, META) | own
         for field in (field for field in fields if "." not in field and field not in sources):
+            if field in _DRAWN:
+                raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN[field]}")
             near = "".join(f" (did you mean {each}?)" for each in difflib.get_close_matches(field, sources, 1))
-            raise UserError(f"{root} has no field {field!r}{near}; give {', '.join(own)}, or a column of samples()")
+            others = "a column of samples()" if _CODES in stored else f"a key of its {META}"
+            raise UserError(f"{root} has no field {field!r}{near}; give {', '.join(own)}, or {others}")
         self._root, self._audio_rate = str(root), audio_rate
         self._sources = {field: sources.get(field, field) for field in fields}
         self.fields = tuple(self._sources)
         self.keys = {field: keys[field] for field in fields if field in keys and field not in own}
         decoded = [source for field, source in self._sources.items() if field != source]
         self.is_needed = bool(decoded)
-        self.stored = list(dict.fromkeys([*self._sources.values(), *[META] * self.is_needed]))
+        self.stored = list(dict.fromkeys([*self._sources.values(), *[META] * (_CODES in decoded)]))
         """The fields that it must be given."""
         if any(source.endswith(_MEDIA) for source in decoded):
             with explain_missing_package("decoding"):
@@ -55,24 +61,27 @@ class Decoder:
         clip = Clip(__key__=sample["__key__"])
         for field, source in self._sources.items():
             value = self._decode(field, source, sample)
-            clip[field] = torch.from_numpy(np.require(value, None, "CW")) if isinstance(value, np.ndarray) else value
+            clip[field] = torch.from_numpy(value) if isinstance(value, np.ndarray) else value
         return clip
 
     def _decode(self, field: str, source: str, sample: Mapping[str, Any]) -> Any:
         value = sample[source]
         if field in self.keys:
             null, found = self.keys[field], value.get(field)
-            return np.array(found) if isinstance(found, list) else null if found is None else type(null)(found)
+            if isinstance(found, list):
+                return np.array(found)
+            return null if found is None else float(found) if isinstance(null, float) else found
         if source == META and field == "valid":
             return np.array(value["found"], bool) & (np.arange(len(value["found"])) < value["n_valid"])
-        if source == META:
+        if source.endswith(".json"):
             return Meta(value)
         if field == source:
             return value
         if source.endswith(_MEDIA):
             return self._decode_media(field, source, sample)
         if source == _CODES:
-            return _place(np.asarray(value), sample[META])
+            points = _place(np.asarray(value), sample[META])
+            return _draw(field, points) if field in _DRAWN else points
         if field == "blendshapes":  # a dataset has them as float16
             return np.asarray(value).astype(np.float32)
         return value.decode() if source.endswith(".txt") else value
@@ -98,3 +107,12 @@ def _place(codes: npt.NDArray[np.uint16], meta: Mapping[str, Any]) -> npt.NDArra
     points[..., :2] = to_crop(points, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
     points[..., 2] *= meta["source_wh"][0] * WIDTH / meta["crop_xywh"][2]
     return points
+
+
+def _draw(field: str, points: npt.NDArray[np.float32]) -> npt.NDArray[np.uint8]:
+    """A dataset stores no control video and no masks."""
+    with explain_missing_package(field):
+        from faceloom.landmarks._control import draw_control
+
+    frames = (draw_control(field, each, (WIDTH, HEIGHT)) for each in points)
+    return np.stack([frame if field == "control" else frame[..., 0] for frame in frames])

@@ -8,7 +8,7 @@ from typing import Any
 import torch
 
 from faceloom._opening.clips import Clips
-from faceloom._opening.collating import Meta, collate_clips
+from faceloom._opening.collating import collate_clips
 from faceloom._opening.ranks import find_rank
 from faceloom._opening.shapes import ShapePlan
 from faceloom.errors import UserError
@@ -27,6 +27,8 @@ def make_loader(
     rank, world = find_rank(options.pop("rank", None), options.pop("world", None))
     whole, is_mixed = DatasetShape(clips._reader.digest, clips._reader.shard_sizes), len(clips.shapes) > 1
     plan = ShapePlan(whole, clips._groups, seed, global_batch) if is_mixed else Plan([whole], seed, fixed_windows=False)
+    if is_mixed and state and state["digest"] != plan.digest:
+        raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
     options = dict(rank=rank, world=world, consumed=resume(state, plan) if state else 0, **options)
     if is_mixed or clips._decoder.is_needed:
         return _ClipLoader(clips, plan, global_batch, **options)
@@ -57,8 +59,6 @@ class _ClipLoader(Loader):
             clips[row] = clip
             if not all(clips):
                 return
-        metas = [field for field, value in clip.items() if isinstance(value, Meta)]
-        batch.update({field: [dict(each.pop(field)) for each in clips] for field in metas})
         try:
             stacked = collate_clips(clips)
         except UserError:
@@ -67,4 +67,6 @@ class _ClipLoader(Loader):
             return  # a takedown has emptied the shape meanwhile, and the batch is read again
         for field, value in stacked.items():
             batch[field] = value.pin_memory() if self._memory.pin and isinstance(value, torch.Tensor) else value
+            if isinstance(clip[field], dict):  # a list, as in every loader
+                batch[field] = [dict(each[field]) for each in clips]
         del batch[_ROWS]

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from faceloom.errors import UserError
 
-_PACKAGES = {"upath": "universal_pathlib"}
+_PACKAGES = {"upath": "universal_pathlib", "cv2": "opencv-python-headless"}
 
 
 @contextmanager

@@ -41,6 +41,8 @@ class DatasetFiles:
     Raises :class:`UserError` if the root is not on this machine and there is no cache.
     """
 
+    _record = RECORD_NAME
+
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
         allow_open_files()
         self.root = str(root).removeprefix(_FILE)
@@ -74,7 +76,7 @@ class DatasetFiles:
     @cached_property
     def has_ranges(self) -> bool:
         """Whether the storage sends parts of files. Some web servers do not."""
-        system, path = file_system(self.name(RECORD_NAME))
+        system, path = file_system(self.name(self._record))
         if "https" not in system.protocol or len(origin.fetch(system, path, start=0, end=1)) == 1:
             return True
         logger.warning(

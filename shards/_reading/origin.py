@@ -28,9 +28,9 @@ def read_file(root: str, file: str, *, is_moving: bool = False) -> bytes:
     return _read(root, file)
 
 
-def has_checksum(root: str, checksum: str) -> bool:
+def has_checksum(root: str, checksum: str, record: str = RECORD_NAME) -> bool:
     """Whether the dataset is unchanged. This costs one small read, however large its record is."""
-    return checksum.encode() in _read(root, RECORD_NAME, start=0, end=_HEAD_BYTES)[:_HEAD_BYTES]
+    return checksum.encode() in _read(root, record, start=0, end=_HEAD_BYTES)[:_HEAD_BYTES]
 
 
 def read_record(root: str) -> tuple[DatasetRecord, bool]:

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.schema import FIELDS
 
-_ITEM_BYTES = {"uint16": 2, "float16": 2, "bfloat16": 2, "float32": 4}
+_ITEM_BYTES = {"bool": 1, "uint16": 2, "float16": 2, "bfloat16": 2, "float32": 4}
 
 
 @dataclass(frozen=True)
@@ -32,6 +32,7 @@ class FieldRows:
     nbytes: npt.NDArray[np.int64]
     crc32c: npt.NDArray[np.uint32]
     shape: npt.NDArray[np.int32] | None
+    dtype: str | None = None
 
     def array_shape(self, row: int) -> tuple[int, ...] | None:
         """The shape of the array of sample ``row``; ``None`` for other files."""
@@ -39,7 +40,7 @@ class FieldRows:
 
     def array_bytes(self, row: int) -> int:
         """How many bytes at the end of the member are the array's numbers; before them is its header."""
-        return math.prod(self.array_shape(row) or (0,)) * _ITEM_BYTES[str(FIELDS[self.name].dtype)]
+        return math.prod(self.array_shape(row) or (0,)) * _ITEM_BYTES[str(self.dtype or FIELDS[self.name].dtype)]
 
 
 @dataclass(frozen=True)
@@ -65,11 +66,11 @@ def parse_rows(index: bytes, fields: Collection[str]) -> LayerRows:
         rows = table.filter(pc.equal(names, name)).combine_chunks()
         if len(rows) != len(first):
             raise KeyError(name)
-        shape = None
-        if FIELDS[name].dtype is not None:
+        shape, dtype = None, rows.column("dtype")[0].as_py() if len(rows) else FIELDS[name].dtype
+        if dtype is not None:
             shape = (
                 rows.column("shape").combine_chunks().flatten().to_numpy().reshape(len(rows), -1 if len(rows) else 0)
             )
         columns = {column: rows.column(column).to_numpy() for column in ("offset", "nbytes", "crc32c")}
-        found[name] = FieldRows(name, shape=shape, **columns)
+        found[name] = FieldRows(name, shape=shape, dtype=dtype, **columns)
     return LayerRows(tuple(first.column("key").to_pylist()), found)

@@ -39,6 +39,7 @@ from tests.shards.test_card import load  # noqa: F401
 from tests.shards.test_takedown import take
 
 ROOT = Path(__file__).parents[2]
+BATCH = "torch.Size([1, 49, 480, 720, 3]) torch.Size([1, 49, 478, 3]) ['zxq, a man in a car']\n"
 
 
 @pytest.fixture
@@ -74,6 +75,9 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
     done(run("export-clips", talks, "--for", "musubi", "--out", "clips"))
     assert {path.stem: path.read_text() for path in Path("clips/videos").glob("*.txt")} == {clip: "zxq, 他 talks"}
     assert trained_on(talks / "dataset") == [clip]
+    with pytest.raises(UserError, match=r"loose files for musubi.* --for webdataset"):
+        faceloom.open("clips")
+    done(run("export-clips", talks, "--for", "webdataset", "--frames", "9", "--out", "talks/packed"))
 
     done(run("shards", "repack", talks, "--scope", "training", "--out", "plain"))
     opened = faceloom.open("talks")
@@ -87,11 +91,14 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
         opened.sql("SELECT clip_id, caption, prompt, person FROM ledger WHERE left_out IS NULL").to_pylist(),
         metas(opened.webdataset()),
         loaded,
+        opened.torch(["clip_id", "caption", "prompt", "person"]),
         plain(Path("plain")),
         [sample["meta.json"] for sample in load("./plain", streaming=True)],
         faceloom.open("plain").samples(scope="stored").to_pylist(),
     ):
         assert pick(rows, "clip_id", "caption", "prompt", "person") == [(clip, "他 talks", "zxq, 他 talks", person)]
+    exported = faceloom.open("talks/packed").torch(["prompt", "person"], where="yaw_p95_deg < 90")
+    assert pick(exported, "__key__", "prompt", "person") == [(clip, "zxq, 他 talks", person)]
     assert not {"analysis", "signatures"} & {path.name for path in Path("plain").iterdir()}
     assert "Every sample is meant for training" in Path("plain/README.md").read_text()
 
@@ -115,17 +122,18 @@ def test_tars_for_training_stay_right_when_they_are_reviewed_and_repacked(talks)
 @pytest.mark.usefixtures("talks")
 def test_the_example_of_the_readme_gives_what_training_gets(capsys):
     (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.S)
-    exec(example, {})  # noqa: S102
-    assert re.fullmatch(r"\(49, 478, 3\) a man in a car p\w+\n", capsys.readouterr().out)
+    exec(example, {"__name__": "__main__"})  # noqa: S102
+    assert capsys.readouterr().out == BATCH
 
 
-def test_the_stream_of_the_guide_runs_with_the_workers_of_any_python(talks):
+@pytest.mark.usefixtures("talks")
+def test_the_example_of_the_guide_runs_with_the_workers_of_any_python():
     """From Python 3.14 on, workers are no forks of the script."""
     example = re.search(r"```python\n(.*?)```", (ROOT / "docs/guides/reading.md").read_text(), re.S)[1]
-    start = "import multiprocessing\nmultiprocessing.set_start_method('spawn', force=True)\n"
-    Path("train.py").write_text(start + example.replace("s3://datasets/talks", str(talks)))
+    start = "import multiprocessing\nmultiprocessing.set_start_method('forkserver', force=True)\n"
+    Path("train.py").write_text(start + example)
     ended = subprocess.run([sys.executable, "train.py"], capture_output=True, text=True)
-    assert ended.stdout == "torch.Size([1, 49, 480, 720, 3]) ('zxq, a man in a car',)\n", ended.stderr
+    assert ended.stdout == BATCH, ended.stderr
 
 
 WHO = {"a": "anna", "b": "anna", "copy of a": "anna", "c": "bo", "d": "bo", "e": "cy"}
@@ -216,6 +224,7 @@ def test_all_readers_agree_after_any_history(start, tmp_path_factory, history):
     if training:
         repack(root, folder / "plain", 2, scope="training")
         assert pick(metas(opened.webdataset()), *columns) == pick(plain(folder / "plain"), *columns) == training
+        assert pick(opened.torch(columns), *columns) == [(key, text or "", who) for key, text, who in training]
         with opened.loader(["meta.json"], len(training), prefetch_mib=0) as loader:
             assert set(pick(next(loader)["meta.json"], *columns)) == set(training)
     else:

@@ -16,7 +16,7 @@ import torch
 from torch.utils.data import DataLoader
 
 from faceloom.errors import UserError
-from faceloom.shards import reader
+from faceloom.shards import reader, schema
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.layers import LayerRecord, layer_record_path
@@ -180,7 +180,7 @@ def test_a_field_that_is_not_there_is_refused(layered: Path, fields: list[str], 
 
 def test_an_optional_field_that_the_samples_lack_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     without = {"smirk.npy", "smirk_shape.npy", "smirk_crop.npy"}
-    monkeypatch.setattr("tests.shards.conftest.FIELDS", [field for field in reader.FIELDS if field not in without])
+    monkeypatch.setattr("tests.shards.conftest.FIELDS", [field for field in schema.FIELDS if field not in without])
     root = build_dataset(tmp_path / "dataset")
     with pytest.raises(UserError, match=r"part-00000.base.parquet: its samples have no field 'smirk.npy'"):
         ShardedDataset(root, ["pose.npy", "smirk.npy"])

@@ -51,7 +51,9 @@ assert talks.samples()["prompt"].to_pylist() == [talks.sample()["meta.json"]["pr
 assert "1 dropped in review" in talks._repr_html_()
 with talks.loader(["meta.json"], 1) as loader:
     assert next(loader)["meta.json"][0]["caption"] == "a man in a car"
-for package, call in {"duckdb": lambda: talks.samples(where="true"), "webdataset": talks.webdataset}.items():
+assert talks.torch(["landmarks"])[0]["landmarks"].shape == (49, 478, 3)
+calls = {"av": talks.torch, "duckdb": lambda: talks.samples(where="true"), "webdataset": talks.webdataset}
+for package, call in calls.items():
     try:
         sys.exit(f"{package} is there: {call()}")
     except UserError as error:
