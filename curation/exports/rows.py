@@ -110,7 +110,7 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
 
 
 def _is_control(path: Path, target: Target) -> bool:
-    """Whether a file is the control video or mask of a clip beside it."""
+    """Whether a file is named like the control video or mask of a clip."""
     return Path(path.stem).suffix[1:] in target._controls and path.suffix == ".mp4"
 
 
