@@ -1,6 +1,6 @@
 """When a build runs ``faceloom measure --measure transcript`` for the user, and with which settings.
 
-It does so if it began without transcripts, once it is exported for a model whose prompts quote speech.
+It does so if it began without transcripts, once it is exported for a model whose prompts quote speech, or as shards.
 """
 
 from collections.abc import Sequence
@@ -39,7 +39,9 @@ class LateTranscripts:
         begun = request.begun_with()
         if begun is None or TRANSCRIPT in begun.get("measures", {}):
             return request, None
-        needed = request.target is not None and target_of(request.target, None)._has_words
+        target = None if request.target is None else target_of(request.target, None)
+        is_off = any(each.replace(" ", "").lower() == f"measures.{TRANSCRIPT}=false" for each in request.overrides)
+        needed = target is not None and target._has_words and not (target._packed and is_off)
         if not needed and _stored(request.dataset) is None:
             return request, None
         own = [each for each in request.overrides if each.strip().startswith(f"measures.{TRANSCRIPT}.")]

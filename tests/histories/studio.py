@@ -9,7 +9,7 @@ import pickle
 import tarfile
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -36,6 +36,7 @@ from faceloom.shards._format.decisions import Decision, read_decisions, write_de
 from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import place_of, read_samples
 from faceloom.shards._format.storage import files_below, write_atomic
+from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 
 TAKES = range(10)
@@ -101,6 +102,18 @@ def _read_tar(tar):
     with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
         videos = (each for each in members if each.name.endswith(".mp4"))
         return {each.name[:16]: recognise(members.extractfile(each).read()) for each in videos}
+
+
+def unpack(out):
+    """The members of each sample in the shards of an export, and the name of its ``tar``. None may be there twice."""
+    found = {}
+    for tar in location(out).glob("shards/*.tar"):
+        with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
+            for member in members:
+                key, _, field = member.name.partition(".")
+                assert field not in found.setdefault(key, {"tar": tar.name})
+                found[key][field] = members.extractfile(member).read()
+    return found
 
 
 def work_here(patch):
@@ -178,12 +191,23 @@ def _export(runner):
     cutter = ClipCutter(
         str(plan.dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes
     )
+    if plan.target._packed:
+        cutter._write_videos = partial(_write_videos, cutter)
     for part, clips in plan.blocks_left():
         runner.write(part, [_cut(cutter, plan, clip) for clip in clips], [])
 
 
+def _write_videos(cutter, take, *more):
+    paths = [cutter._path(part, take.kept) for part in ("video", "landmarks")]
+    if (key := (Path(take.probed.path).read_bytes(), take.shown[0])) not in _exported:
+        ClipCutter._write_videos(cutter, take, *more)
+        _exported[key] = [path.read_bytes() for path in paths]
+    for path, data in zip(paths, _exported[key], strict=True):
+        write_atomic(path, data)
+
+
 def _cut(cutter, plan, kept):
-    if kept.unfit or not Path(kept.clip.path).exists():
+    if kept.unfit or plan.target._packed or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
     key = Path(kept.clip.path).read_bytes(), cutter._field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
     video = plan.out / plan.target.file("video", kept.clip_id)

@@ -12,6 +12,7 @@ import tempfile
 from collections import Counter
 from copy import deepcopy
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from pathlib import Path
 from unittest.mock import patch
@@ -22,8 +23,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import faceloom
+from faceloom.curation.exports._packing import contents, tars, volumes
 from faceloom.errors import UserError
 from faceloom.shards._format import storage
+from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.shards.cache import ShardCache
 from faceloom.storage.location import location
 from tests.histories.studio import (
@@ -34,6 +37,7 @@ from tests.histories.studio import (
     read_texts,
     recognise,
     takes_below,
+    unpack,
     work_here,
 )
 
@@ -115,6 +119,8 @@ class Reader:
 class History(RuleBasedStateMachine):
     """Hypothesis draws only the seed. Its own choices would repeat a few kinds of step in each history."""
 
+    left_out, examples = (), 3
+
     def __init__(self, tally, s3):
         super().__init__()
         self.folder, self.tally, self.s3 = Path(tempfile.mkdtemp()), tally, s3
@@ -177,6 +183,7 @@ class History(RuleBasedStateMachine):
             self.back_up: not self.backup and whole,
             self.restore_backup: self.backup and videos,
         }
+        subjects |= {getattr(self, name): None for name in self.left_out}
         change, among = self.random.choice([each for each in subjects.items() if each[1]])
         subject = self.random.choice(sorted(among, key=str))
         self.told.append(f"{change.__name__} {subject}")
@@ -436,24 +443,71 @@ class History(RuleBasedStateMachine):
                 command()
         except Stopped:
             command()
-        wanted = self.model.list_samples()
-        assert self.studio.trained("licence") == wanted
-        assert self.studio.exported() == [each[:2] for each in wanted]
+        assert self.studio.trained("licence") == self.model.list_samples()
+        self.check_export()
         assert self.studio.stills() <= self.model.list_labels().keys()
         assert not (self.model.erased and self.model.erased & self.studio.stored())
-        assert any(self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*"))
         self.read_on()
+
+    def check_export(self):
+        assert self.studio.exported() == [each[:2] for each in self.model.list_samples()]
+        assert any(self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*"))
+
+
+class PackedHistory(History):
+    """For ``webdataset``. A clip is cut again when the origin of its reference image goes, so all sources stay."""
+
+    left_out, examples = ("delete", "restore", "edit_configuration", "cut_stills", "repack", "hold_out"), 1
+
+    def __init__(self, tally, s3):
+        super().__init__(tally, s3)
+        self.studio.build = partial(self.studio.build, {"measures.transcript": False}, target="webdataset", fps=16)
+        self.is_erasing = False
+
+    def erase(self, *request):
+        self.is_erasing = True
+        super().erase(*request)
+        self.is_erasing = False
+        self.build()
+
+    def read_on(self):
+        pass
+
+    def carry_out(self, command):
+        before, stops = unpack(self.studio.export), self.tally["stop"]
+        with patch.object(tars, "write_tar", wraps=tars.write_tar) as writer:
+            super().carry_out(command)
+        after, written = unpack(self.studio.export), {call.args[0].name for call in writer.mock_calls}
+        changed = {own[key]["tar"] for own in (before, after) for key in own if before.get(key) != after.get(key)}
+        if stops == self.tally["stop"] and "restore_backup" not in "".join(self.told[-1:]):
+            assert written <= changed
+            assert all(before[key]["tar"] == after[key]["tar"] for key in before.keys() & after.keys())
+        self.tally["untouched shards"] += len({each["tar"] for each in after.values()} - written) * bool(written)
+
+    def check_export(self):
+        samples, wanted = unpack(self.studio.export).values(), self.studio.trained("person")
+        found = sorted(
+            (recognise(each["video.mp4"]), each["prompt.txt"].decode(), json.loads(each["meta.json"])["person"] or None)
+            for each in samples
+        )
+        assert {*found} <= {*wanted} if self.is_erasing else found == wanted
+        assert {recognise(each["reference.jpg"]) for each in samples} <= {each[0] for each in wanted}
+        assert sum(each.samples for each in find_clip_shards(self.studio.export).shards) == len(found)
+        assert not storage.files_below(self.studio.export / "unpacked")
 
 
 @pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=pytest.mark.slow)])
-def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place):
+@pytest.mark.parametrize("history", [History, PackedHistory])
+def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place, history):
+    monkeypatch.setattr(contents, "VOLUME_PARTS", 2)
+    monkeypatch.setattr(volumes, "SHARD_BYTES", 1_200_000)  # two or three clips
     work_here(monkeypatch)
     tally, s3 = Counter(), request.getfixturevalue("s3") if place == "s3" else None
     chosen = settings(
-        max_examples=int(os.environ.get("FACELOOM_HISTORIES", "3")),
+        max_examples=int(os.environ.get("FACELOOM_HISTORIES", history.examples)),
         stateful_step_count=STEPS + 1,
         phases=[Phase.generate],  # shrinking would take an hour
         suppress_health_check=list(HealthCheck),
     )
-    run_state_machine_as_test(seed(os.environ.get("FACELOOM_SEED", "0"))(lambda: History(tally, s3)), settings=chosen)
+    run_state_machine_as_test(seed(os.environ.get("FACELOOM_SEED", "0"))(lambda: history(tally, s3)), settings=chosen)
     print(dict(tally))  # noqa: T201 - shown with -s

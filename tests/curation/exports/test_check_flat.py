@@ -13,7 +13,7 @@ from tests import videos
 from tests.curation.exports.test_check import sound
 from tests.recordings import tone
 
-FLAT = [name for name, target in TARGETS.items() if not target.takes_samples]
+FLAT = [name for name, target in TARGETS.items() if not (target.takes_samples or target._packed)]
 FRAMES = {"musubi:h3": 124, "ai-toolkit:h3": 22, "diffusion-pipe:h3": 17}
 SIZES = {"a": (96, 64), "b": (64, 96)}
 

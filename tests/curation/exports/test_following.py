@@ -125,7 +125,7 @@ def three(root, footage, trainer="musubi", frames=9):
     return dataset, root / "out", [each.id for each in samples]
 
 
-@pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not target.paired])
+@pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not (target.paired or target._packed)])
 def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
     target, (one, other) = TARGETS[trainer], (Sample("a", 2), Sample("b"))
     dataset, out = speaking(tmp_path, footage, [one, other], with_people=False), tmp_path / "out"

@@ -4,7 +4,6 @@ import io
 import json
 import os
 import shutil
-import tarfile
 from contextlib import suppress
 from itertools import count
 from unittest.mock import patch
@@ -30,7 +29,7 @@ from tests.curation.exports import test_remote
 from tests.curation.exports.test_following import decide, speaking, tree, undo
 from tests.curation.exports.test_references import SQUARE, InProcess, Sample, write_people
 from tests.curation.exports.test_remote import OUT
-from tests.histories.studio import read_texts
+from tests.histories.studio import read_texts, unpack
 from tests.shards.test_takedown import take
 
 footage, _quick = test_remote.footage, test_remote._quick
@@ -67,17 +66,6 @@ def made(tmp_path, footage):
 
 def export(dataset, out, **options):
     return test_remote.export(dataset, out, "webdataset", **options)
-
-
-def unpack(out):
-    found = {}
-    for tar in location(out).glob("shards/*.tar"):
-        with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as members:
-            for member in members:
-                key, _, field = member.name.partition(".")
-                assert field not in found.setdefault(key, {"tar": tar.name})
-                found[key][field] = members.extractfile(member).read()
-    return found
 
 
 def rewritten(dataset, out):

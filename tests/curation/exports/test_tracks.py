@@ -13,7 +13,7 @@ from tests import videos
 from tests.curation.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export, phone
 
 SIZE = (384, 256)
-HEARD = [name for name, target in TARGETS.items() if target.hears or target.together]
+HEARD = [name for name, target in TARGETS.items() if target.hears or name == "folder"]
 RATES = {rate: np.round(np.arange(7 * rate) / rate * 1000).astype(int) for rate in (24000 / 1001, 25, 30000 / 1001, 50)}
 RATES["variable"] = np.concatenate([phone(), phone()[-1] + phone()[:60]])
 

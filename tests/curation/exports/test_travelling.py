@@ -209,7 +209,7 @@ def commands(out):
     return "".join(re.findall(r"```bash\n(.*?)```", (out / "README.md").read_text(), re.DOTALL)).splitlines()
 
 
-@pytest.mark.parametrize("trainer", [name for name in TARGETS if name != "folder"])
+@pytest.mark.parametrize("trainer", [name for name in TARGETS if not TARGETS[name].together])
 def test_the_readme_has_the_printed_arguments_for_any_folder(tmp_path, trainer):
     out = made(tmp_path / "my $export", trainer, {})
     list_clips(out, trainer)
