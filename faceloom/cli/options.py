@@ -82,7 +82,8 @@ NewDataset = Annotated[
 TRAINERS = (
     "ltx2, musubi, musubi:h3, ai-toolkit, ai-toolkit:ltx2, ai-toolkit:h3, diffusion-pipe, diffusion-pipe:h3, diffsynth, "
     "diffsynth:animate1, diffsynth:animate2, diffsynth:s2v, videox-fun, videox-fun:animate, videox-fun:s2v, nemo, "
-    "nemo:wan-animate2, or folder for any other. Without a model, all but ltx2 are for Wan's image- and text-to-video models."
+    "nemo:wan-animate2, webdataset for shards, or folder for any other. "
+    "Without a model, all but ltx2 are for Wan's image- and text-to-video models."
 )
 Trainer = Annotated[
     str | None,

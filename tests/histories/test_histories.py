@@ -491,7 +491,8 @@ class PackedHistory(History):
             for each in samples
         )
         assert {*found} <= {*wanted} if self.is_erasing else found == wanted
-        assert {recognise(each["reference.jpg"]) for each in samples} <= {each[0] for each in wanted}
+        takes, lenders = self.studio.takes(), (json.loads(each["meta.json"])["reference_sample"] for each in samples)
+        assert {takes[each] for each in lenders} <= {each[0] for each in wanted}
         assert sum(each.samples for each in find_clip_shards(self.studio.export).shards) == len(found)
         assert not storage.files_below(self.studio.export / "unpacked")
 
