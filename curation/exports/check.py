@@ -25,7 +25,7 @@ from faceloom.curation.exports._tracks import OfVoice, track_faults
 from faceloom.curation.exports._voice_faults import voice_faults
 from faceloom.curation.exports.decord_trial import DecordTrial
 from faceloom.curation.exports.folders import Listing, listings
-from faceloom.curation.exports.loaders import AT_START, LTX2, MUSUBI, ON_ROW
+from faceloom.curation.exports.loaders import AT_START, LTX2, ON_ROW, VIDEOX
 from faceloom.curation.exports.rows import _IMAGES, Fault, Row
 from faceloom.curation.exports.targets import TEXTS, Part, Target
 from faceloom.curation.footage.given_files import image_size
@@ -363,9 +363,9 @@ def _of_other(
 def _of_control(column: str, path: Path, video: _Video | None, listing: Listing) -> Iterator[Fault]:
     """Faults of a control video or mask, whose frames are paired with those of ``video`` by their numbers."""
     loader, ending = listing.target.loader, path.suffix.lower()
-    # These trainers also take a folder of frames, one image, or the path of a camera.
-    is_other = path.is_dir() if loader == MUSUBI else ending in _IMAGES if loader == LTX2 else ending == ".txt"
-    if is_other and path.exists():
+    # These trainers also take one image, the path of a camera, or a folder of frames.
+    is_other = (loader == LTX2 and ending in _IMAGES) or (loader == VIDEOX and ending == ".txt")
+    if (is_other or (loader.settings == "musubi" and path.is_dir())) and path.exists():
         return
     control = _Video(column, path)
     if video is None:

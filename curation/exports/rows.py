@@ -110,8 +110,9 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
 
 
 def _is_control(path: Path, target: Target) -> bool:
-    """Whether a file is named like the control video or mask of a clip."""
-    return Path(path.stem).suffix[1:] in target._controls and path.suffix == ".mp4"
+    """Whether a file is the control video or mask of a clip beside it."""
+    clip, _, part = path.name.removesuffix(".mp4").rpartition(".")
+    return part in target._controls and path.with_name(f"{clip}.mp4").exists()
 
 
 def _stills_in(folder: Path, target: Target) -> Iterator[Row]:
