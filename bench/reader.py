@@ -4,8 +4,8 @@
     python -m bench.reader --decode BUILD EXPORT [--samples 192] [--repeats 5]
 
 ``--decode`` compares ``.torch()`` with PyAV alone, on the first samples of each dataset or export. PyAV has the videos in
-memory, and turns each into RGB arrays with one thread and one converter. It either stacks them, as a trainer must, or only
-keeps a list. ``.torch()`` also reads, checks, and adds landmarks, ``valid`` and the prompt; it is opened anew for each round.
+memory, and turns each into RGB arrays with one thread and one converter. It either stacks them, as is usual, or fills
+one array. ``.torch()`` also reads, checks, and adds landmarks, ``valid`` and the prompt; it is opened anew for each round.
 They take turns on each clip, and are timed in CPU seconds. The rest of this text is about the first command.
 
 A sample is 6.5 MB of random bits in the five arrays of a training step: video and landmark latents (bfloat16
@@ -223,11 +223,12 @@ def compare_decoding(path: str, most: int, repeats: int) -> None:
     """Print the rates of ``.torch()`` and of PyAV alone."""
     opened = faceloom.open(path)
     videos = [sample["video.mp4"] for sample in islice(iter(opened.torch("video.mp4")), most)]
-    if not np.array_equal(opened.torch()[0]["video"], decode_alone(videos[0])):
+    if not np.array_equal(opened.torch()[0]["video"], list(decode_alone(videos[0]))):
         raise SystemExit(f"{path}: .torch() gives other pixels than PyAV")
+    shapes = [shape for shape, count in opened.torch().shapes.items() for _ in range(min(count, most))]
     readers: dict[str, Callable[[int], object]] = {
-        "PyAV, stacked": lambda at: np.stack(decode_alone(videos[at])),
-        "PyAV, a list": lambda at: decode_alone(videos[at]),
+        "PyAV, stacked": lambda at: np.stack(list(decode_alone(videos[at]))),
+        "PyAV, into one array": lambda at: fill_alone(videos[at], shapes[at]),
     }
     spent = {name: [0.0] * repeats for name in (".torch()", *readers)}
     orders = cycle(permutations(spent))
@@ -244,11 +245,20 @@ def compare_decoding(path: str, most: int, repeats: int) -> None:
         console.print(f"{name}: {rate.text(2)} clips per CPU second; ours ÷ it: {rates['.torch()'].per(rate).text(2)}")
 
 
-def decode_alone(video: bytes) -> list[np.ndarray]:
+def fill_alone(video: bytes, shape: tuple[int, int, int]) -> np.ndarray:
+    """Copy each frame to its place at once."""
+    frames = np.empty((*shape, 3), np.uint8)
+    for at, frame in enumerate(decode_alone(video)):
+        frames[at] = frame
+    return frames
+
+
+def decode_alone(video: bytes) -> Iterator[np.ndarray]:
     """The frames in RGB."""
     with av.open(io.BytesIO(video), "r") as file:
         file.streams.video[0].codec_context.thread_count, converter = 1, VideoReformatter()
-        return [converter.reformat(frame, format="rgb24", threads=1).to_ndarray() for frame in file.decode(video=0)]
+        for frame in file.decode(video=0):
+            yield converter.reformat(frame, format="rgb24", threads=1).to_ndarray()
 
 
 def check(bench: Bench, contenders: Sequence[Contender]) -> dict[Contender, int]:

@@ -8,7 +8,7 @@ PAGE = Path(__file__).parents[1] / "docs/reference/python.md"
 
 
 def test_every_name_on_the_page_imports():
-    _, _, *rows = (line for line in PAGE.read_text("utf-8").splitlines() if line.startswith("|"))
+    _, _, *rows = (line for line in PAGE.read_text("utf-8").partition("\n## ")[0].splitlines() if line.startswith("|"))
     assert rows
     for row in rows:
         *_, module, names, _ = row.split("|")

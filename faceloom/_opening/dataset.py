@@ -127,14 +127,16 @@ class Dataset:
 
     def torch(
         self,
-        fields: Sequence[str] = _USUAL,
+        fields: Sequence[str] | None = None,
         *,
         where: str | None = None,
         scope: Scope = "training",
         audio_rate: int = 16_000,
         cache: "ShardCache | None" = None,
     ) -> "Clips":
-        """Decoded samples with a length and an index, for a ``DataLoader``. Only ``fields`` are read:
+        """Decoded samples with a length and an index, for a ``DataLoader``.
+
+        Only ``fields`` are read, by default the first three of these and ``prompt``:
 
         - ``video``: uint8 RGB ``[T, H, W, 3]``;
         - ``landmarks``: float32 ``[T, 478, 3]``, in px of that video, with z scaled like x;
@@ -147,7 +149,8 @@ class Dataset:
 
         Later reviews change nothing, but takedowns do, as in :class:`ShardedDataset`. ``cache`` is as in :meth:`loader`.
         """
-        return self._open_clips([fields] if isinstance(fields, str) else fields, where, scope, audio_rate, cache, None)
+        fields = _USUAL if fields is None else [fields] if isinstance(fields, str) else list(fields)
+        return self._open_clips(fields, where, scope, audio_rate, cache, None)
 
     def webdataset(
         self,
@@ -196,7 +199,7 @@ class Dataset:
         """
         from faceloom._opening.loading import make_loader
 
-        fields = [fields] if isinstance(fields, str) else fields
+        fields = [fields] if isinstance(fields, str) else list(fields)
         clips = self._open_clips(fields, where, scope, audio_rate, cache, state)
         return make_loader(clips, global_batch, state, seed, options)
 

@@ -24,7 +24,8 @@ from torch.utils.data import ConcatDataset, DataLoader, default_collate
 import faceloom
 from faceloom._opening import packed
 from faceloom._opening.shapes import ShapeSampler
-from faceloom.curation.footage.mp4 import _write_with_sound
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.shards._format.clip_shards import ClipShard, ClipShards, read_clip_shards
@@ -147,14 +148,25 @@ def test_a_moved_export_gives_what_its_tars_hold(made, tmp_path):
             opened.torch(**options)
 
 
-def test_audio_is_mixed_resampled_and_in_time(tmp_path):
-    (tmp_path / "mute.mp4").write_bytes(mute := encode_video(np.zeros((16, 16, 16, 3), np.uint8), 16))
+@pytest.mark.usefixtures("_looking")
+def test_a_takedown_reaches_the_open_reader_of_an_export(made):
+    dataset, out, _ = made
+    test_packing.export(dataset, out)
+    clips = faceloom.open(out).torch("person")
+    assert [each["person"] for each in clips] == ["bob", "anna", "anna"]
+    take([dataset], Request(sources=("c",)))
+    test_packing.export(dataset, out)
+    assert [each["person"] for each in clips] == ["anna"] * 3
+
+
+def test_audio_is_mixed_resampled_and_in_time():
+    frames = np.zeros((16, 16, 16, 3), np.uint8)
     times = np.arange(36_000) / 48_000
     tone = np.sin(2 * np.pi * 440 * times) * (times > 0.25)
-    _write_with_sound(f"{tmp_path}/mute.mp4", np.outer([0.2, 0.6], tone), 0, f"{tmp_path}/tone.mp4")
-    audio = _decode_audio((tmp_path / "tone.mp4").read_bytes(), 16_000)
+    sound = np.outer([0.2, 0.6], tone).astype(np.float32)
+    audio = _decode_audio(encode_sample(frames, 16, sound, CurationConfig().sample_video), 16_000)
     assert np.abs(audio - np.pad(0.4 * tone[::3], (0, 4000))).mean() < 0.01
-    assert _decode_audio(mute, 8000).tolist() == [0] * 8000
+    assert _decode_audio(encode_video(frames, 16), 8000).tolist() == [0] * 8000
 
 
 @pytest.mark.parametrize("start", ["fork", "spawn"])
