@@ -359,8 +359,12 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
 
 def _follow(dataset: Path, out: Path, scope: Scope) -> Followed:
     """Update ``out``, whose lease the caller holds, as far as that takes no cutting."""
-    record = read_record(out)
-    changes = plan_changes(dataset, out, record, scope, None, record._find_stale(DatasetRecord.load(dataset)))
+    record, base, chosen = read_record(out), DatasetRecord.load(dataset), None
+    if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
+        fragments = _read_fragments(out, committed_parts(out, base.manifest.blocks), ["clip_id"])
+        held = {part: frozenset(rows["clip_id"].to_pylist()) for part, rows in fragments}
+        chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
+    changes = plan_changes(dataset, out, record, scope, chosen, record._find_stale(base))
     if scope == "takedowns":
         takedowns = max(record.takedowns, len(read_receipts(dataset)))
         record = record._following(changes.base).model_copy(update={"takedowns": takedowns})

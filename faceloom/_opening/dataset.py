@@ -228,6 +228,10 @@ class Dataset:
         """True, even without samples."""
         return True
 
+    def __contains__(self, clip_id: object) -> bool:
+        """Whether training gets the sample with this id."""
+        return any(clip_id in batch[0].to_pylist() for batch in self.batches(["clip_id"]))
+
     def __getitem__(self, which: int | str) -> Sample:
         """As :meth:`sample`. It opens the dataset each time, so train with :meth:`torch`."""
         return self.sample(which)

@@ -134,6 +134,8 @@ class Request:
                     "or choose another --out"
                 )
             fps, control = before.fps, before.control
+        elif fps is None and target._packed and config.export.fps != target.fps:
+            fps = config.export.fps or None  # as the build began; released versions give a folder 24 from any build
         target = with_control(self.target, target_of(self.target, fps), control)
         seconds = window_seconds(config)
         if config.export.seconds:  # a short clip has a longer window
@@ -163,6 +165,16 @@ class Request:
                 )
         options = replace(options, voice_references=before.voice_references if before else self.voice_references)
         share = self._silent_share(config, before, options.voice_references)
+        if (
+            share is None
+            and before is None
+            and config.sound.allow_silent
+            and target.hears
+            and not self.voice_references
+        ):
+            raise UserError(
+                f"{self.dataset} keeps silent clips; give --silent-share, such as 0.15, or 0 to export none"
+            )
         options = replace(options, fps=fps, control=control, silent_share=share)
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, before))
 

@@ -193,6 +193,14 @@ def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_pa
     assert takes_below(clips) == {2, 3, 4, 5}
 
 
+def test_a_copy_reaches_the_recorded_exports_of_its_original_only_with_everywhere(built, tmp_path):
+    built.export_to(clips := tmp_path / "clips")
+    backup = shutil.copytree(built.dataset, tmp_path / "backup")
+    for options, left in [([], {0, 1, 2, 3}), (["--everywhere"], {2, 3})]:
+        built.run("takedown", "--source", "a.mp4", *options, dataset=backup)
+        assert (takes_below(clips), built.stored()) == (left, {0, 1, 2, 3})
+
+
 def test_a_restored_dataset_still_cleans_its_own_export(built, tmp_path):
     backup = shutil.copytree(built.dataset, tmp_path / "backup")
     built.put("c", 4, 5)

@@ -204,6 +204,7 @@ def test_an_open_dataset_has_a_length_and_its_stream_can_be_batched(show):
     decide(show, "caption", "dee.mp4", 4, text="hello")
     opened = faceloom.open(show)
     assert (len(opened), opened[-1]["meta.json"]["prompt"]) == (12, "hello")
+    assert (opened[0]["__key__"] in opened, "0" * 16 in opened) == (True, False)
     *_, batch = DataLoader(opened.webdataset([]).decode(), batch_size=2)
     assert (batch["meta.json"]["prompt"], batch["meta.json"]["n_valid"].tolist()) == ([None, "hello"], [49, 49])
 

@@ -7,6 +7,7 @@ import pytest
 
 from faceloom.building._changes import second_cut
 from faceloom.building._request import Request
+from faceloom.curation.exports.plan import _follow, read_record
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.exports import test_following
@@ -72,3 +73,26 @@ def test_a_build_passes_its_options_to_the_export_and_to_a_second_cut(tmp_path):
     options = request.export_options(config := request.recipe.settings())
     assert (config.export.fps, options.fps, options.control, options.silent_share) == (30, 30, ("landmarks",), 0.1)
     assert "--fps 30 --control landmarks --silent-share 0.1" in second_cut("f", tmp_path, request.recipe)
+
+
+def test_a_build_that_has_no_export_yet_keeps_its_rate_and_asks_for_its_share(tmp_path):
+    begun = Request(tmp_path, tmp_path, "webdataset", frames="61,91", fps=30)
+    config = begun.recipe.settings()
+    assert Request(tmp_path, tmp_path, "webdataset").export_options(config) == begun.export_options(config)
+    config = Request(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.settings()
+    with pytest.raises(UserError, match="give --silent-share"):
+        Request(tmp_path, tmp_path, "ltx2").export_options(config)
+
+
+@pytest.mark.parametrize("scope", ["takedowns", "review"])
+def test_only_chosen_clips_count_when_an_export_follows_its_dataset(tmp_path, talk, scope):
+    dataset, roles = talk
+    export(dataset, "ltx2", silent_share=0.5, where=f"clip_id not in {tuple(roles)[:3]}")
+    _follow(dataset, tmp_path / "out", scope)
+    assert read_record(tmp_path / "out").complete
+
+
+def test_a_new_share_is_recorded_though_it_changes_no_clip(tmp_path, talk):
+    for share in (0.2, 0.25):
+        export(talk[0], "ltx2", silent_share=share)
+        assert read_record(tmp_path / "out").silent_share == share
