@@ -32,6 +32,8 @@ from faceloom.landmarks.topology import LIPS
 from tests import videos
 
 EXPORTS = (16, "480p"), (24, "480p"), (30, "480p"), (24, "384x512")
+_KEEP_ALL = "--set=copies.keep=all", "--set=video.max_repeated_share=0.6", "--set=edits.find=false"
+"""The variants are copies, and dropped frames may look like jump cuts."""
 _LAGS = range(-3, 4)
 
 
@@ -44,8 +46,7 @@ def main() -> None:
     if not (build := args.out / "build").exists():
         for video in args.videos:
             _write_variants(video, args.out / "footage")
-        everything = "--set", "copies.keep=all", "--set", "video.max_repeated_share=0.6"
-        _run("build", args.out / "footage", "--out", build, "--for", "musubi", "--control", "landmarks", *everything)
+        _run("build", args.out / "footage", "--out", build, "--for", "musubi", "--control", "landmarks", *_KEEP_ALL)
     for fps, size in EXPORTS:
         if not (out := args.out / f"{fps}-{size}").exists():
             options = "--for", "webdataset", "--fps", fps, "--frames", 5 * fps - 1, "--size", size
