@@ -314,7 +314,7 @@ class ClipCutter:
             **({"even_steps": True} if self._even else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(take.kept._cut)]} if self._measured else {}),
         }
-        paths = {part: self._path(cast(Part, part), take.kept) for part in parts}
+        paths: dict[str, Path] = {part: self._path(part, take.kept) for part in parts}
         return copy_or_write(self._earlier, inputs, paths, lambda: self._write_videos(take, track, watch))
 
     def _write_videos(self, take: Take, track: NDArray[np.float32] | None, watch: RepeatWatch) -> None:
