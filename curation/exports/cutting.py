@@ -399,7 +399,7 @@ class ClipCutter:
             start_s, most = take.sound_start_s + delay / fps, cast(Literal[1, 2], channels)
             sound = heard(probed, Hearing.of_meta(take.meta), start_s, take.frames / fps, rate, most)
         if sound is None or peak(sound) <= SILENCE:
-            if not self._target.hears:
+            if not (self._target.hears or take.kept._silence):  # a muted track proves no silence
                 return None
             raise UnfitError("its sound could not be decoded" if audio == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
