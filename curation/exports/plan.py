@@ -422,7 +422,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
             f"--frames {wanted}: {fewer}: {trainer} trains on {target.fps} frames per second, and clips of {seconds:.3g} s "
             f"were looked for; {longer}"
         )
-    return frames or most
+    return frames or target._round_down(most)
 
 
 def _continued(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:

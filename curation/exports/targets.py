@@ -230,6 +230,7 @@ class Target:
             first, last = (self.frames_in(seconds) for seconds in _AUTO_S)
             last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
             lengths = tuple(each for each in self._numbers(_LONGEST_S) if first <= each <= last)
+            lengths = tuple(each for each in lengths if self._round_down(each) == each) or lengths
             if self._packed:  # few lengths fill shards and batches, and both Wan and LTX-2 take these
                 lengths = tuple(each for each in lengths if each % 8 == 1) or lengths
         else:
@@ -403,7 +404,11 @@ class Target:
     @property
     def usual_frames(self) -> int:
         """How many frames the model is usually trained on."""
-        return self.usual or self.frames_in(SAMPLE_S if self.remainder is None else _LONGEST_S)
+        return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _LONGEST_S))
+
+    def _round_down(self, frames: int) -> int:
+        """Shards take any length, but get 8n + 1 frames unless the user names another. That suits Wan and LTX-2."""
+        return frames - (frames - 1) % 8 if self._packed and frames > 8 else frames
 
     def _numbers(self, seconds: float) -> list[int]:
         """The numbers of frames that can be exported from so long a video, in order."""

@@ -17,8 +17,8 @@ from faceloom.curation.exports._files import video_of
 from faceloom.curation.exports._packing import contents, volumes
 from faceloom.curation.exports._packing.run import Packer
 from faceloom.curation.exports.check import check
-from faceloom.curation.exports.plan import follow_takedowns, prepare
-from faceloom.curation.exports.targets import CAPTION, TARGETS
+from faceloom.curation.exports.plan import follow_takedowns, frames_of, prepare
+from faceloom.curation.exports.targets import CAPTION, TARGETS, target_of
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards._format.analysis import write_analysis
@@ -222,3 +222,9 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
         plan = prepare(dataset, folder, "webdataset", 9, CAPTION, control="lip-mask")
         (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, *earlier))).run({})
         assert (runner._copied, unpack(folder)) == (copied, unpack(out))
+
+
+def test_lengths_that_nobody_names_suit_wan_and_ltx2():
+    target = target_of("webdataset", 25)
+    assert (target.usual_frames, target._lengths_of("auto")) == (97, (73, 81, 89, 97, 105, 113, 121))
+    assert [frames_of("webdataset", target, asked, 5.0) for asked in (None, 124)] == [121, 124]
