@@ -231,8 +231,6 @@ class Target:
             last = max(last, self.usual_frames) if first else self.frames_in(_LONGEST_S)
             lengths = tuple(each for each in self._numbers(_LONGEST_S) if first <= each <= last)
             lengths = tuple(each for each in lengths if self._round_down(each) == each) or lengths
-            if self._packed:  # few lengths fill shards and batches, and both Wan and LTX-2 take these
-                lengths = tuple(each for each in lengths if each % 8 == 1) or lengths
         else:
             lengths = parse_frames(given)
         if (is_auto(given) or len(lengths) > 1) and not self.loader.several_lengths:
