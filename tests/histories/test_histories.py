@@ -457,7 +457,8 @@ class History(RuleBasedStateMachine):
 class PackedHistory(History):
     """For ``webdataset``. A clip is cut again when the origin of its reference image goes, so all sources stay."""
 
-    left_out, examples = ("delete", "restore", "edit_configuration", "cut_stills", "repack", "hold_out"), 1
+    left_out = "delete", "restore", "edit_configuration", "cut_stills", "repack", "hold_out", "cut_again"
+    examples = 1
 
     def __init__(self, tally, s3):
         super().__init__(tally, s3)

@@ -35,7 +35,8 @@ from faceloom.shards._format.versions import etag_of, file_versions
 from faceloom.shards.dataset import SHARD_FOLDER
 from faceloom.storage.location import is_remote
 
-_Item, _Result = TypeVar("_Item"), TypeVar("_Result")
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
 _OF_SHARD = re.compile(r"((?:\d+x\d+x\d+|mixed)-\d{5,}-\d{4,})\.(?:tar|parquet)")
 _NUMBERED = re.compile(r"(?:part|volume)-(\d+)\.parquet")
 _VOLUME_BYTES = 1 << 29

@@ -15,9 +15,9 @@ from faceloom.curation.exports._packing.tars import open_shard
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._states import State, read_state
 from faceloom.curation.exports.outcomes import _parse, _store_fragment, read_fragment, without_files
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format import people
 from faceloom.shards._format.people_of_samples import lanes_with
-from faceloom.shards._format.places import fragments
 from faceloom.shards._format.storage import map_parts
 from faceloom.shards._format.tracks import track_of
 
@@ -104,7 +104,7 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
 
 def _read_persons(dataset: Path, parts: Collection[int]) -> dict[str, tuple[str, str]]:
     """Id and name by clip."""
-    if not (blocks := [rows for _, rows in fragments(dataset, ["clip_id", "of_clip", "track"], sorted(parts))]):
+    if not (blocks := list(ClipTable(dataset, sorted(parts)).samples(["of_clip", "track"]))):
         return {}
     rows = pa.concat_tables(blocks, promote_options="default")
     rows = people.with_people(rows, lanes_with(dataset, "track", track_of(rows), ["track", *people.COLUMNS]))

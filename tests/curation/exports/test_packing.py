@@ -148,7 +148,7 @@ def test_a_takedown_on_s3_also_reaches_a_borrowed_image(made, s3, monkeypatch):
     assert unpack(OUT).keys() == {a.id, c.id}
 
 
-@pytest.mark.parametrize("change", ["first packing", "drop that is undone"])
+@pytest.mark.parametrize("change", [pytest.param("first packing", marks=pytest.mark.slow), "drop that is undone"])
 def test_a_kill_after_any_write_resumes_to_the_same_files(made, tmp_path, monkeypatch, change):
     monkeypatch.setattr(volumes, "FEWEST_CLIPS", 3)
     dataset, out, (_, _, c) = made
