@@ -257,4 +257,7 @@ _COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(Committer.commit)
 
 def _finish_without_cutting(plan: ExportPlan) -> bool:
     """Complete the export if no clip must be cut, and say whether it is complete. This needs no Ray cluster."""
-    return plan.finished or (len(plan.done) == plan.parts and ExportRunner(plan, lambda _: None)._run(None))
+    # Clips leave their tars now, because the workers for the rest may never start.
+    must_pack = plan.target._packed and bool(plan._followed.set_aside or plan._followed.removed)
+    is_due = must_pack or len(plan.done) == plan.parts
+    return plan.finished or (is_due and ExportRunner(plan, lambda _: None)._run(None))

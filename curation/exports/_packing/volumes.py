@@ -67,9 +67,11 @@ def plan_volume(
         slots += list(_deal(out, record, volume.number, slots, new))
     # A shard without clips gets a blank slot, by which it is deleted.
     slots += [Slot(shard, shard) for shard in set(volume.shards) - {slot.shard for slot in slots}]
+    # Once it is rewritten, a damaged tar looks whole. After a kill, only this tells that it may lack clips.
+    slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
     if set(slots) != set(before.values()):
         write_slots(out, volume.number, slots)
-    sizes, outdated = _sum_bytes(slots), {*volume.doubtful, *(slot.shard for slot in slots if not slot.settled)}
+    sizes, outdated = _sum_bytes(slots), {slot.shard for slot in slots if not slot.settled}
     outdated |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
     return {shard: sizes[shard] for shard in sorted(outdated)}, admit or not new
 

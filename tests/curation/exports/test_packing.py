@@ -197,6 +197,28 @@ def test_damage_is_found_and_repaired(made):
     assert [b"mdat" in each["video.mp4"] for each in unpack(out).values()] == [True] * 3
 
 
+def test_a_kill_during_a_repair_loses_no_clip(made):
+    dataset, out, _ = made
+    export(dataset, out)
+    wanted, tar = unpack(out), out / "shards/96x64x9-00000-0000.tar"
+    os.truncate(tar, tar.stat().st_size * 3 // 4)
+    with patch("faceloom.curation.exports._packing.run.settle_volume", side_effect=Killed), pytest.raises(Killed):
+        export(dataset, out)
+    export(dataset, out)
+    assert unpack(out).keys() == wanted.keys()
+
+
+def test_a_dropped_clip_leaves_its_tar_even_if_no_worker_can_start(made):
+    dataset, out, (a, b, c) = made
+    export(dataset, out)
+    decide(dataset, "drop", b.id)
+    with patch.object(InProcess, "run", side_effect=UserError("no cluster")), pytest.raises(UserError):
+        export(dataset, out)
+    assert unpack(out).keys() == {c.id}
+    export(dataset, out)
+    assert unpack(out).keys() == {a.id, c.id}
+
+
 def test_clips_that_never_arrive_end_the_run(made):
     with (
         patch("faceloom.curation.exports._packing.tars.read_loose", return_value=None),
