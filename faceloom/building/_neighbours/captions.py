@@ -19,11 +19,11 @@ from numpy.typing import NDArray
 from faceloom.building._neighbours.folders import read_small
 from faceloom.building._neighbours.readings import Readings, parse_answer
 from faceloom.building._neighbours.unused import Unused
-from faceloom.building._neighbours.wording import LONG_S, no_caption
 from faceloom.building._sources.tables import flags, hash_originals
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.inputs._plain_text import decoded, one_line
+from faceloom.inputs._wording import LONG_S, no_caption
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import _check_held
 from faceloom.shards._contents.clips import ROW, ClipTable

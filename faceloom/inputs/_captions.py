@@ -1,0 +1,95 @@
+"""Which headings mean a caption, and what a cell under one says. All commands go by this."""
+
+import ast
+import json
+import re
+import warnings
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
+
+from faceloom.inputs._plain_text import one_line
+from faceloom.inputs._wording import no_caption
+from faceloom.inputs.cell_values import unguarded
+from faceloom.inputs.tables import _ABSENT, _SPREADSHEET_ERROR, plain
+
+HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
+"""The best first. Each may be in the plural, and have a number or words of ``_KINDS`` around it."""
+SEVERAL = "where a video has several captions, the first is used"
+_VAGUE = ("text", "txt", "description")
+_KINDS = "video|clip|image|text|en|english|long|dense|detailed|detail|full|refined|positive|re|short|brief|summarized"
+_HEADING = re.compile(rf"((?:{_KINDS})*)({'|'.join(HEADINGS)})s?((?:{_KINDS}|list)*\d*)")
+_ALIKE = re.compile("caption|prompt|descri|^desc$|summary|^sentences?$|描述|提示词")
+_FILE = re.compile(r"\S+\.(?:txt|json|srt|vtt|pt|npy|safetensors)", re.IGNORECASE)
+
+
+def rank_headings(headings: Iterable[str]) -> list[str]:
+    """Those that mean a caption, the best first."""
+    return sorted(filter(_rank, headings), key=_rank)
+
+
+@lru_cache(4096)
+def _rank(heading: str) -> tuple[int, ...]:
+    if not (found := _HEADING.fullmatch(plain(heading))):
+        return ()
+    kind = found[1] + found[3]
+    return "short" in kind or "brief" in kind, found[2] in _VAGUE, bool(kind), HEADINGS.index(found[2])
+
+
+def list_captions(cell: object) -> list[str]:
+    """The captions in a cell, each on one line. It may have a list of them, also as JSON or pandas spell one."""
+    return [text for text in split_cell(cell) if text]
+
+
+def split_cell(cell: object) -> list[str]:
+    """The same, with "" for each item that has none."""
+    if isinstance(cell, str) and re.fullmatch(r"""\s*\[\s*(["'{].*)?\]\s*""", cell, re.DOTALL):
+        cell = _parse_list(cell)
+    if isinstance(cell, bytes):
+        with suppress(UnicodeDecodeError):
+            cell = cell.decode()
+    if isinstance(cell, list):
+        return [next(iter(list_captions(each)), "") for each in cell]
+    if isinstance(cell, dict):
+        return find_captions(cell, [*rank_headings(map(str, cell)), "content", "en"])
+    if not isinstance(cell, str):
+        return []
+    text = unguarded(" ".join(cell.split()) if cell.isprintable() else one_line(cell))
+    return [] if text in _ABSENT or _SPREADSHEET_ERROR.fullmatch(text) or _FILE.fullmatch(text) else [text]
+
+
+def find_captions(cells: Mapping[str, object], headings: Iterable[str] | None = None) -> list[str]:
+    """The captions of a row, from the first of ``headings`` that has any; by default from its best."""
+    ranked = rank_headings(cells) if headings is None else headings
+    return next(filter(None, (list_captions(cells.get(heading)) for heading in ranked)), [])
+
+
+def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]]) -> tuple[list[str], list[str]]:
+    """By some ``rows``: the headings to take captions from, the best first, and all but the best that may have some.
+
+    A ``text`` may be what is said, and the ``description`` beside a title is that of an upload.
+    """
+    chosen, ranked, names = [], rank_headings(headings), set(map(plain, headings))
+    alike = [*ranked, *(each for each in headings if each not in ranked and _ALIKE.search(plain(each)))]
+    texts = {each: [text for row in rows for text in list_captions(row.get(each))[:1]] for each in alike}
+    for heading in ranked:
+        if _rank(heading)[1]:
+            doubts = sum(bool(no_caption(text, 0)) or not any(map(str.isalpha, text)) for text in texts[heading])
+            of_upload = plain(heading) == "description" and "title" in names
+            if 3 * doubts > len(texts[heading]) or of_upload or names >= {"segments", "language"}:  # Whisper's
+                continue
+        chosen.append(heading)
+    chosen.sort(key=lambda heading: not texts[heading])
+    spaced = (each for each in alike if any(each in ranked or " " in t or not t.isascii() for t in texts[each]))
+    return chosen, [each for each in spaced if each not in chosen[:1]]
+
+
+def _parse_list(text: str) -> object:
+    with suppress(ValueError, RecursionError):
+        return json.loads(text)
+    with suppress(ValueError, SyntaxError, TypeError, RecursionError, MemoryError), warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        # NumPy prints no commas, and Python would join such texts.
+        quoted = r"""('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")(\s+(?=['"]))?"""
+        return ast.literal_eval(re.sub(quoted, lambda item: item[1] + "," * bool(item[2]), text.strip()))
+    return text
