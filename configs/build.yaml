@@ -62,6 +62,7 @@ curate:
     all_shapes: true             # default false; archives, playlists and videos without a suffix
   beside:
     captions: true               # default false; a text file with a video's name is its caption
+    metadata: true               # default false; so is what metadata.csv, JSON or a column such as prompt says
     downloads: true              # default false; a download's .info.json gives its licence and address
   flow:
     every: 4                     # default 1; RAFT takes one step for each latent frame

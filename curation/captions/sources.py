@@ -8,7 +8,7 @@ import io
 import re
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -17,11 +17,10 @@ from PIL import Image
 
 from faceloom.curation.captions._endpoint import Endpoint
 from faceloom.curation.captions._replies import REFUSES, is_refusal, unwrap
+from faceloom.curation.captions._table import read_table
 from faceloom.curation.captions.measured import describe
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.inputs import tables
-from faceloom.inputs.cell_values import unguarded
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
@@ -82,19 +81,10 @@ def of_table(path: AnyPath) -> CaptionSource:
 
     Raises :class:`UserError` that names a row without clip or source, or with another caption than an earlier one.
     """
-    path = location(path)
-    columns = {"caption": ("text", "prompt"), "clip_id": ("clip", "id"), "source": ("source_key", "video", "file")}
-    found: dict[str, str] = {}
-    for row in tables.Table(path, columns, ("caption",), "--table"):
-        key = row.text("clip_id").lower() or unguarded(row.text("source"))
-        if not key:
-            raise row.bad("caption", "belongs to no clip; fill in clip_id or source")
-        cell = row.cells.get("caption")
-        # A caption may have several lines, which become one.
-        one_line = " ".join(cell.split()) if isinstance(cell, str) else cell
-        text = unguarded(replace(row, cells={**row.cells, "caption": one_line}).text("caption"))
-        if text and found.setdefault(key, text) != text:
-            raise row.bad("caption", "differs from that of an earlier row about the same clip; remove one of them")
+    return _of_texts(read_table(location(path), (), ())[0])
+
+
+def _of_texts(found: dict[str, str]) -> CaptionSource:
     return CaptionSource(
         "table",
         lambda sample: found.get(sample.clip_id) or found.get(sample.source_key),

@@ -1,5 +1,7 @@
 """The settings for files beside a video. ``faceloom build`` reads such files, and a dataset records whether it does."""
 
+from pydantic import Field
+
 from faceloom.config import Section
 
 
@@ -8,5 +10,7 @@ class BesideConfig(Section):
 
     captions: bool = False
     """Whether a ``.txt`` file is the video's caption."""
+    metadata: bool = Field(False, exclude_if=lambda metadata: not metadata)
+    """Whether captions also come from tables in the folder, JSON, WebDataset keys, and a list's ``prompt`` or ``text``."""
     downloads: bool = False
     """Whether yt-dlp's ``.info.json`` gives the video's licence and address."""

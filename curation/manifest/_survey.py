@@ -81,6 +81,8 @@ class Survey:
         """What the adapters list."""
         self.photos = False
         """Whether photos are sources, too."""
+        self.captions = True
+        """Whether a list's captions count under any of their headings."""
         self.unread_photos: dict[str, int] = {}
         """If they are not: their number, by folder."""
         self.checksums: dict[tuple[str, str | None], str | None] = {}

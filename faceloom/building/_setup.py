@@ -126,7 +126,9 @@ class Setup:
     def write_listing(self, manifest: Path) -> list[str]:
         """As :func:`list_footage`, with the options of the request."""
         request, photos = self.request, self.request.stills is not None
-        return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
+        with surveying() as survey:
+            survey.captions = self.config.beside.metadata
+            return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
 
     def _list_footage(self, manifest: Path, *, stores: bool) -> None:
         try:

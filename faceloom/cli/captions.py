@@ -23,7 +23,7 @@ def captions(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Table with the columns caption, and clip_id or source: CSV, JSON Lines or Parquet.",
+            help="Table with the columns caption or prompt, and clip_id, source or file_name: CSV, JSON Lines or Parquet.",
         ),
     ] = None,
     endpoint: Annotated[
@@ -90,7 +90,14 @@ def captions(
             connect(address)
             found = runner.run(replace=replace)
     else:
-        source = sources.MEASURED if table is None else sources.of_table(table)
+        source = sources.MEASURED
+        if table is not None:
+            from faceloom.curation.captions._table import match_table
+
+            texts, notes = match_table(table, dataset)
+            source = sources._of_texts(texts)
+            for note in notes:
+                typer.echo(f"note: {table.name}: {note}", err=True)
         if endpoint is not None and model is not None:
             source = sources.of_model(endpoint, model, prompt, key, at_once, max_tokens)
         with console.status("writing captions") as status:

@@ -34,8 +34,8 @@ ListColumns = Annotated[
     typer.Option(
         "--column",
         metavar="HEADING=MEANING",
-        help="What a column of a list of clips is: path, start, end, duration, span, person, licence, fps or label. "
-        "A time may have a unit: start_ms, end_frame.",
+        help="What a column of a list of clips is: path, start, end, duration, span, person, caption, licence, fps "
+        "or label. A time may have a unit: start_ms, end_frame.",
     ),
 ]
 RayAddress = Annotated[

@@ -1,6 +1,7 @@
 """Finds the rows of a table in JSON Lines or in a JSON document."""
 
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
@@ -14,6 +15,8 @@ KEY = "key"
 """The heading for the keys of an object whose values are the rows."""
 MOST_DOCUMENT_MIB = 2048
 _JSON_LINES = "write one JSON object per line (in pandas: to_json(orient='records', lines=True))"
+_OF_CAPTIONS = re.compile("caption|prompt|^metadata", re.IGNORECASE)
+"""In a file of such a name, an object may map videos to their captions, as diffusion-pipe's does."""
 
 Rows = Iterable[tuple[int, dict[str, Any]]]
 
@@ -50,6 +53,8 @@ def _rows_in(document: dict[str, Any], known: Callable[[Sequence[str]], int], pa
     if known(list(document)):
         return [document]
     found = {key: rows for key, value in document.items() if any(map(is_row, rows := _members(value)))}
+    if not found and _OF_CAPTIONS.search(path.name) and all(isinstance(v, str | list) for v in document.values()):
+        return [{"video": name, "caption": cell} for name, cell in document.items()]
     if len(found) > 1:
         told = " and ".join(map(repr, islice(found, 3)))
         raise UserError(f"{path} has tables under {told}; join them, or save each in a file of its own")

@@ -10,14 +10,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import islice
+from pathlib import Path
 from typing import Any, TypeVar
 
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import Rows, json_rows
+from faceloom.inputs._paired_lines import find_partner, pair_lines
 from faceloom.inputs._workbooks import IF_ARCHIVE, workbook_rows
 from faceloom.inputs.cell_values import is_missing
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
-from faceloom.storage.location import AnyPath, location
+from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.storage_errors import scrubbed
 
 T = TypeVar("T")
@@ -176,6 +178,9 @@ class Table:
 
     def _text(self) -> Iterator[tuple[int, dict[str, Any]]]:
         table = Delimited(self.path, self._known)
+        if not table.headings and self._by_heading and (partner := find_partner(self.path)):
+            self._recognise(["video", "prompt"])
+            return iter(pair_lines(self.path, partner))
         if not table.headings:
             self._refuse_header(table.first)
         names = self._recognise(table.headings)
@@ -291,6 +296,19 @@ class Table:
             f"{self.path} has no header with {needed} (it begins with {found[:120]!r}); name the columns in its first line: "
             f"{needed}{optional and f', and if you want {optional}'}"
         )
+
+
+def _copy_here(table: Path) -> Path:
+    """A local ``table``, or a copy of a remote one under the same name, which lasts as long as the command."""
+    if not is_remote(table):
+        return table
+    from faceloom.storage.transfers import current, download
+
+    folder = current().scratch.file()
+    folder.mkdir()
+    for file in filter(None, (table, find_partner(table))):
+        download(file, folder / file.name)
+    return folder / table.name
 
 
 def looks_like(heading: str, columns: Columns) -> str | None:

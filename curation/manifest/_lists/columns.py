@@ -32,6 +32,7 @@ _OF_MANIFEST = ("dataset", "source_key", "single_shot", "labels", "may_show")
 _INSTEAD_OF_PATH = (
     *("youtube_id", "ytb_id", "yt_id", "youtube", "youtube_url", "youtube_link"),
     *("video_link", "video_url", "url", "link", "video_id"),
+    *("video_file_name", "target_video", "media_path", "clip_path", "vid"),
 )
 _TIMES: Columns = {
     "start": ("start_s", "start_sec", "start_seconds", "start_time", "start_time_s", "begin", "from", "t0", "t0_s"),
@@ -54,9 +55,9 @@ def read_options(options: Sequence[str]) -> dict[str, str]:
     given: dict[str, str] = {}
     for text in options:
         heading, _, meaning = map(str.strip, text.rpartition("="))
-        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, *BOX_MEANINGS, "audio", "label"):
+        if not heading or meaning not in (*_NAMES, *_TIME_MEANINGS, *BOX_MEANINGS, "audio", "caption", "label"):
             raise UserError(
-                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, audio, "
+                f"--column {text!r}: write HEADING=MEANING, where the meaning is label, audio, caption, "
                 f"{', '.join((*_NAMES, *_PARTS))}; "
                 "a time may end in _s, _ms, _us, _ns, _min or _frame; a box is box_xyxy or box_xywh, or box_left, "
                 "box_top, box_right, box_bottom, box_width or box_height"

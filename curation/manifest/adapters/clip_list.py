@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.curation.manifest._lists.audio import audio_column, audio_of
+from faceloom.curation.manifest._lists.captions import Captions
 from faceloom.curation.manifest._lists.columns import Layout, header_names, read_options
 from faceloom.curation.manifest._lists.sample import Sample, flat
 from faceloom.curation.manifest._lists.spans import Spans
@@ -20,9 +21,8 @@ from faceloom.curation.manifest.clips import Clip, label_text, record_batches
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import is_missing, truth
 from faceloom.inputs.delimited import is_text
-from faceloom.inputs.tables import BadCell, NoHeader, Row, Table
-from faceloom.storage.location import AnyPath, is_remote, location
-from faceloom.storage.transfers import current, download
+from faceloom.inputs.tables import BadCell, NoHeader, Row, Table, _copy_here
+from faceloom.storage.location import AnyPath, location
 
 _TOLD = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
 _ABSENT_ROWS = 4096
@@ -63,12 +63,21 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
     seen: set[int] = set()
     people: dict[str, str] = {}
     survey, absent = current_survey(), list[Clip]()
+    captions = Captions(layout, sample, wanted=survey.captions)
+
+    def make_clips(row: Row, footage: list[tuple[Path, float, float | None]]) -> list[Clip]:
+        cells = _stored_labels(row.cells.get(layout.named["labels"])) if "labels" in layout.named else {}
+        cells = cells | {heading: _label(row, heading) for heading in labels}
+        return [
+            _clip(row, each, layout, captions.relabel(cells, row, at, len(footage)), folder, people)
+            for at, each in enumerate(footage)
+        ]
 
     def note_absent(row: Row) -> None:
         """Users delete footage to make room. Its rows still count for the samples that were made of it."""
         with suppress(BadCell):
             if survey.wants_absent and (file := layout.videos.name_absent(row)):
-                own = (_clip(row, (file, *span), layout, labels, folder, people) for span in spans.of(row))
+                own = make_clips(row, [(file, *span) for span in spans.of(row)])
                 absent.extend(replace(clip, box=boxes.of(row)) if boxes else clip for clip in own)
                 if len(absent) >= _ABSENT_ROWS:
                     survey.absent += record_batches(absent)
@@ -78,9 +87,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
 
     for row in map(flat, rows) if sample.nested else rows:
         try:
-            clips = [
-                _clip(row, layout.videos.clip(row, *span), layout, labels, folder, people) for span in spans.of(row)
-            ]
+            clips = make_clips(row, [layout.videos.clip(row, *span) for span in spans.of(row)])
             if boxes and clips and not layout.videos.is_cropped(row, Path(clips[0].path)):
                 clips = [replace(clip, box=boxes.of(row)) for clip in clips]
             if audio is not None:
@@ -96,6 +103,7 @@ def entries(path: AnyPath, columns: Sequence[str] = ()) -> Iterator[Entry]:
             yield LeftOut(f"{path.name}:{row.line} {clip.source_key}", _REPEATED) if identity in seen else clip
             seen.add(identity)
     survey.absent += record_batches(absent)
+    yield from (Notice(f"{path.name}: {note}") for note in captions.report())
     yield from layout.videos.elsewhere.report()
 
 
@@ -103,7 +111,7 @@ def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], Sample, 
     """The headings, some rows, and all rows."""
     if not path.exists():
         raise UserError(f"{path} does not exist; give --table a list of clips")
-    local = _local_copy(path) if is_remote(path) else path
+    local = _copy_here(path)
     try:
         table = Table(local, header_names(given), ["path"], "--table", by_heading=True)
     except NoHeader as error:
@@ -117,14 +125,6 @@ def _open(path: Path, given: Mapping[str, str]) -> tuple[Sequence[str], Sample, 
     sample = Sample(table.others, table)
     table.rewind()
     return table.others, sample, table
-
-
-def _local_copy(table: Path) -> Path:
-    """A copy of a remote table under the same name, which lasts as long as the command."""
-    folder = current().scratch.file()
-    folder.mkdir()
-    download(table, folder / table.name)
-    return folder / table.name
 
 
 def _used(layout: Layout) -> dict[str, str]:
@@ -144,7 +144,7 @@ def _clip(
     row: Row,
     footage: tuple[Path, float, float | None],
     layout: Layout,
-    labels: Sequence[str],
+    labels: Mapping[str, object],
     folder: Path,
     people: dict[str, str],
 ) -> Clip:
@@ -155,7 +155,6 @@ def _clip(
 
     path, t0_s, t1_s = footage
     key = str(path).removeprefix(f"{str(folder).rstrip('/')}/")
-    stored = _stored_labels(row.cells.get(named["labels"])) if "labels" in named else {}
     return Clip(
         text("dataset") or row.table.path.stem,
         text("source_key") or unicodedata.normalize("NFC", key),
@@ -166,7 +165,7 @@ def _clip(
         may_show=_person(text("may_show"), people) or None,
         licence=text("licence") or "unknown",
         single_shot=row.read(named["single_shot"], truth) if "single_shot" in named else None,
-        labels=label_text(**stored | {heading: _label(row, heading) for heading in labels}),
+        labels=label_text(**labels),
     )
 
 

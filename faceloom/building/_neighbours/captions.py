@@ -22,6 +22,7 @@ from faceloom.building._neighbours.unused import Unused
 from faceloom.building._sources.tables import flags, hash_originals
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
+from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions
 from faceloom.inputs._plain_text import decoded, one_line
 from faceloom.inputs._wording import LONG_S, no_caption
 from faceloom.runtime._tasks import map_tasks
@@ -37,14 +38,16 @@ from faceloom.shards.dataset import DatasetRecord
 
 Source = tuple[str, str]
 """Dataset and source key."""
-FILES = pa.schema({"source": pa.uint64(), "path": pa.large_string(), "photo": pa.bool_()})
-"""A row for each listed source, by its hash. ``path`` is its text file, if it has one."""
+FILES = pa.schema({"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()})
+"""A row for each listed source, by its hash. ``path`` has its caption. For a table, ``text`` is the answer."""
 
-_MOST_KIB = 64
+_MOST_KIB, _MOST_JSON_KIB = 64, 1024
 _TASKS, _LEAST_VOLUMES = 32, 8
 """Few, because each task reads the record and lists the captions."""
 _SOURCES = pa.schema({"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()})
 """A source, the one that it is a copy of, up to which second it is known, and whether it is a photo or has samples."""
+_ABOUT = ("meta", "info", "annotation", "data", "video", "clip", "label")
+"""Keys of JSON below which a caption may be. Below others, a ``text`` may be what is said."""
 _NO_FILE = ("", 0.0, None)
 
 
@@ -56,6 +59,8 @@ class Captioned:
     from_files: int = 0
     of_long_videos: dict[str, None] = field(default_factory=dict)
     """The files that are the caption of a long video."""
+    notes: dict[str, str] = field(default_factory=dict)
+    """What there is to say about files that are used."""
     of_photos: dict[Source, Caption | None] = field(default_factory=dict)
     """These are not stored here. A photo is missing if it is not listed, or if its file cannot be read now."""
     refused: dict[str, str] = field(default_factory=dict)
@@ -79,7 +84,9 @@ def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Read
         has_files = files["path"].null_count < len(files)
         found = list(_map_groups(partial(_list_sources, root), groups, len(groups))) if has_files else []
         asked = _ask(files, found)
-        asked = asked.append_column("answer", readings.answer(asked.select(["path", "seconds"])))
+        unread = asked.filter(asked["answer"].is_null()).drop_columns("answer")
+        unread = unread.append_column("answer", readings.answer(unread.select(["path", "seconds"])))
+        asked = pa.concat_tables([asked.drop_null(), unread])
         readings.store()
         shares = (asked.filter(pc.is_in(asked["source"], each["source"])) for each in found)
         jobs = zip(groups, shares if found else [asked] * len(groups), strict=True)
@@ -91,6 +98,8 @@ def give_captions(dataset: Path, files: pa.Table, unused: Unused, readings: Read
             done.of_photos |= some.of_photos
             for path, reason in some.refused.items():
                 unused.refuse(path, reason)
+            for path, note in some.notes.items():
+                unused.note(path, note)
     return done
 
 
@@ -113,7 +122,7 @@ def _follow_files(
         are_listed = listed.searchsorted(sources) < listed.searchsorted(sources, "right")
         for source, is_listed in zip(sources.tolist(), are_listed.tolist(), strict=True):
             path, seconds, answer = answers.get(source, _NO_FILE)
-            caption = _take(path, answer, done.refused) if path else None
+            caption = _take(path, answer, done) if path else None
             yield path, seconds, caption, is_listed and not isinstance(answer, OSError)
 
     ledgers = ClipTable(dataset, parts).blocks([*COLUMNS, "outcome", "rule", "labels"])
@@ -138,7 +147,8 @@ def _follow_files(
             other = before[clip] if stays else of_table(labels)
             if path and other:
                 now[clip] = other
-                done.refused.setdefault(path, _outranked(other))
+                if not caption or caption.text != other.text:
+                    done.refused.setdefault(path, _outranked(other))
             elif caption:
                 now[clip] = caption
                 if seconds >= LONG_S:
@@ -173,7 +183,7 @@ def _list_sources(dataset: Path, parts: range) -> pa.Table:
 
 
 def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
-    """Each photo and ``source`` with samples, the ``path`` of its file or else its copy's, and its known ``seconds``."""
+    """Each photo and ``source`` with samples, the ``path`` of its file or else its copy's, ``seconds`` and ``answer``."""
     rows = pa.concat_tables([_SOURCES.empty_table(), *found])
     files = files if found else files[:0]
     rows = rows.filter(pc.is_in(rows["source"], files["source"]))
@@ -188,29 +198,54 @@ def _ask(files: pa.Table, found: Sequence[pa.Table]) -> pa.Table:
     takers, first = np.unique(originals[gives], return_index=True)
     givers[takers] = at[gives][first]
     asked = is_sampled & has_file[givers]
-    return pa.table(
-        {"source": files["source"].filter(asked), "path": files["path"].take(givers[asked]), "seconds": seconds[asked]}
-    )
+    given = files.take(givers[asked])
+    columns = files["source"].filter(asked), given["path"], seconds[asked], given["text"]
+    return pa.table(list(columns), names=["source", "path", "seconds", "answer"])
 
 
-def read_caption(path: str, video_s: float) -> tuple[str, None] | tuple[None, str]:
-    """The caption in a file, or why there is none. Raises ``OSError``."""
-    if (data := read_small(path, _MOST_KIB << 10)) is None:
-        return None, f"it has more than {_MOST_KIB} KiB, far too much for a caption; shorten it"
+def read_caption(path: str, video_s: float) -> tuple[str | None, str | None]:
+    """The caption in a file and a note on it, or None and why there is none. Raises ``OSError``."""
+    most = _MOST_JSON_KIB if is_json(path) else _MOST_KIB
+    if (data := read_small(path, most << 10)) is None:
+        return None, f"it has more than {most} KiB, far too much for a caption; shorten it"
     try:
-        text = decoded(data)
+        text, note = _parse_json(decoded(data)) if is_json(path) else (decoded(data), None)
+    except (json.JSONDecodeError, RecursionError):
+        return None, "it is not valid JSON; fix it"
     except ValueError as error:
         return None, str(error)
-    return (one_line(text), None) if (reason := no_caption(text, video_s)) is None else (None, reason)
-
-
-def _take(path: str, answer: Any, refused: dict[str, str]) -> Caption | None:
-    """The caption in an answer of :func:`read_caption`. If there is none, ``refused`` learns why."""
-    text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
     if text is None:
-        refused.setdefault(path, reason)
-        return None
-    return Caption(text, FROM_FILE)
+        return None, note
+    return (one_line(text), note) if (reason := no_caption(text, video_s)) is None else (None, reason)
+
+
+def is_json(path: str) -> bool:
+    """By its name."""
+    return path[-5:].lower() == ".json"
+
+
+def _parse_json(text: str) -> tuple[str | None, str | None]:
+    document = json.loads(text)
+    if isinstance(document, list) and len(document) == 1:
+        (document,) = document
+    cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
+    inner = (each for key, each in cells.items() if isinstance(each, dict) and key.lower().startswith(_ABOUT))
+    cells = {key: cell for each in (*inner, cells) for key, cell in each.items()}
+    chosen, others = choose_headings([*cells], [cells])
+    note = f"{others[0]!r} is not taken for the caption; if it is, call it caption" if others else None
+    if texts := find_captions(cells, chosen):
+        return texts[0], SEVERAL if texts[1:] else note
+    if "url" in cells and "status" in cells:  # video2dataset's, which has given the address
+        return None, note
+    return None, note or "it has no caption under a key such as caption, prompt or text"
+
+
+def _take(path: str, answer: Any, done: Captioned) -> Caption | None:
+    """The caption in an answer of :func:`read_caption`. ``done`` learns the rest."""
+    text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
+    if reason:
+        (done.refused if text is None else done.notes).setdefault(path, reason)
+    return None if text is None else Caption(text, FROM_FILE)
 
 
 def of_table(labels: str | None) -> Caption | None:

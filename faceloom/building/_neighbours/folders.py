@@ -41,6 +41,7 @@ class Folders:
         self.others: dict[str, list[str]] = {}
         self.unlisted: set[str] = set()
         self._named: dict[str, dict[tuple[str, str], list[str]]] = {}
+        self._listed: dict[str, Sequence[str]] = {}
         self._usual: dict[str, list[str]] = {}
         """The sorted names that are just a video's stem and a kind. In ``_named``, millions would take gigabytes."""
         if not (is_file := footage.is_file()) or is_archive(footage.name):
@@ -72,6 +73,10 @@ class Folders:
             files = [file for title in titles for file in find(title + video_id[0])]
         return [f"{folder}/{file}" for file in files]
 
+    def list_names(self, folder: str) -> Sequence[str]:
+        """The files of a folder that :meth:`beside` has looked into, unless all are videos."""
+        return self._listed.get(folder, ())
+
     def shown(self, path: str) -> str:
         """The path as a message names it."""
         short = path.rpartition("/")[2] if self.root is None else path.removeprefix(f"{self.root}/")
@@ -97,6 +102,8 @@ class Folders:
             if (stem := name.removesuffix(".json")) + DETAILS not in detailed:
                 named.setdefault((stem, DETAILS), [name])
         self._named[folder], self._usual[folder] = named, usual[::-1]
+        if others:
+            self._listed[folder] = names
         if self.root is not None and others:
             self.others[folder] = others[::-1]
 

@@ -1,16 +1,22 @@
 """What a build does with the files beside its videos: when it lists the footage, and when the samples are made."""
 
+import json
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import filterfalse
 from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.building._neighbours.captions import FILES, Source, give_captions, read_caption
+from faceloom.building._neighbours.captions import FILES, Source, give_captions, is_json, of_table, read_caption
 from faceloom.building._neighbours.downloads import add_details, read_details
 from faceloom.building._neighbours.folders import CAPTION, DETAILS, SUBTITLES, Folders
+from faceloom.building._neighbours.keys import Keys, is_auxiliary
+from faceloom.building._neighbours.metadata import Metadata
 from faceloom.building._neighbours.readings import Readings
 from faceloom.building._neighbours.siblings import find_captions
 from faceloom.building._neighbours.unused import ADVICE, Unused
@@ -20,6 +26,7 @@ from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import counted
+from faceloom.inputs._captions import choose_headings
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.photos import is_photo
@@ -29,6 +36,12 @@ _OFF = "this build does not read it ({}=false, as in builds of earlier versions)
 _OF_MANIFEST = "a manifest is taken as it is; fill in its column licence, or give the folder"
 _SECOND = "its video has another such file; keep one"
 _APART = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
+_ELSEWHERE = "its video has a caption elsewhere, which wins; keep one"
+_OUTRANKED = "its captions are not used where a video has a text file, which wins"
+_AUXILIARY = (
+    "taken for a control, mask, pose or face video, which gets no clip's caption; move it away if it is no footage"
+)
+_SHARED = "every video with its key gets this caption; check that it is true of each"
 _ROWS = 8192
 
 
@@ -71,11 +84,14 @@ class Neighbours:
         }
         apart = find_captions(self._folders, self._videos)
         own = str(footage.absolute())
+        off = refused[CAPTION] or (None if config.metadata else _OFF.format("beside.metadata"))
+        keys, tables = Keys(self._folders), Metadata(self._folders, self._unused, self._videos, own, off)
+        auxiliary: list[str] = []
 
-        def find_caption(video: str) -> str | None:
-            """Also tells ``unused`` of all files beside the video."""
+        def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
+            """Its ``path`` and ``text`` in :data:`FILES`. Also tells ``unused`` of all files beside the video."""
             found = {kind: self._folders.beside(video, kind) for kind in refused}
-            for path in apart.get(video, ()):
+            for path in filterfalse(is_json, apart.get(video, ())):
                 if not listing.all_shapes and not found[CAPTION]:
                     self._unused.refuse(path, _APART)
                 elif path not in found[CAPTION]:
@@ -87,9 +103,32 @@ class Neighbours:
                         self._unused.refuse(path, reason)
                     else:
                         self._unused.use(path)
-            return next(iter(found[CAPTION]), None)
+            more = [path for path in (*keys.find(video), *filter(is_json, apart.get(video, ()))) if path != own]
+            table, text = tables.captions.get(video, (None, None))
+            # Most JSON files have no caption, so they are read only if nothing else has one.
+            ranked = [] if off else [*filterfalse(is_json, more), table, *([] if is_labelled else more)]
+            best = next(filter(None, [*found[CAPTION], *ranked]), None)
+            for path in more:
+                if path == best:
+                    self._unused.use(path)
+                    self._unused.pardon(path)
+                elif path not in found[CAPTION] and (path not in found[DETAILS] or (off and not best)):
+                    self._unused.refuse(path, off or _ELSEWHERE)
+            if table and table != best:
+                self._unused.note(table, _OUTRANKED)
+            if not (best or is_labelled) and is_auxiliary(video.removeprefix(self._folders.root or "")):
+                auxiliary.append(video)
+            return best, json.dumps([text, None], ensure_ascii=False) if table and table == best else None
 
-        self._captions = self._list_captions(find_caption)
+        self._captions = files = self._list_captions(find_caption)
+        if not off and files["path"].null_count < len(files):
+            for note, paths in ((_AUXILIARY, auxiliary), (_SHARED, keys.shared)):
+                for path in paths:
+                    self._unused.note(path, note)
+        if tables.is_partial:  # its captions would look deleted
+            self._captions = files.filter(pc.or_(files["path"].is_valid(), files["photo"]))
+        if is_manifest:
+            self._note_labels(own)
 
     def plan_lines(self) -> Iterator[str]:
         """What can be said before any caption is read."""
@@ -99,7 +138,7 @@ class Neighbours:
         captioned = are_photos[np.asarray(self._captions["path"].is_valid(), bool)]
         kinds = Counter("photo" if each else "video" for each in captioned)
         for kind, count in kinds.items() if self._config.captions else ():
-            yield f"captions: {counted(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file"
+            yield f"captions: {counted(count, f'{kind} has', f'{kind}s have', grouped=True)} a text file or metadata"
         yield from self.lines()
 
     def apply(self, dataset: Path) -> None:
@@ -122,7 +161,7 @@ class Neighbours:
 
     def add_captions(self, dataset: Path) -> None:
         """Give the captions that are found, and remove none: a build may have searched more folders."""
-        give_captions(dataset, self._captions.drop_null(), self._unused, self._texts)
+        give_captions(dataset, self._captions.filter(self._captions["path"].is_valid()), self._unused, self._texts)
 
     def lines(self) -> Iterator[str]:
         """What was used, and what was not."""
@@ -130,6 +169,16 @@ class Neighbours:
         if unlisted := self._folders.unlisted:
             yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
         yield from self._unused.lines(self._manifest)
+
+    def _note_labels(self, manifest: str) -> None:
+        """Name the captions that the first rows of a manifest have under another label."""
+        with suppress(ValueError, TypeError, AttributeError):  # edited labels may be any text
+            labels = next(self._batches(["labels"]))["labels"].drop_null()[:100].to_pylist()
+            rows = [json.loads(each) for each in labels if not of_table(each)]
+            for name in choose_headings(sorted({key for row in rows for key in row}), rows)[0][:1]:
+                self._unused.note(
+                    manifest, f"the label {name!r} is not used as the caption; run `faceloom ingest` again"
+                )
 
     def _batches(self, columns: list[str]) -> Iterator[pa.RecordBatch]:
         with pq.ParquetFile(self._manifest) as file:
@@ -139,12 +188,14 @@ class Neighbours:
         """The path of each clip."""
         return (video for batch in self._batches(["path"]) for video in batch["path"].to_pylist())
 
-    def _list_captions(self, find: Callable[[str], str | None]) -> pa.Table:
+    def _list_captions(self, find: Callable[[str, bool], tuple[str | None, str | None]]) -> pa.Table:
         """The :data:`FILES`. Of the clips of a source, the last counts."""
         tables = []
-        for batch in self._batches(["dataset", "source_key", "path"]):
+        for batch in self._batches(["dataset", "source_key", "path", "labels"]):
             videos, keys = batch["path"].to_pylist(), batch["source_key"].to_pylist()
-            files = pa.table([hash_sources(batch), [*map(find, videos)], [*map(is_photo, keys)]], FILES)
+            labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
+            paths, texts = zip(*map(find, videos, labelled.to_pylist()), strict=True)
+            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, keys)]], FILES)
             # In a folder that cannot be listed, a caption would look deleted.
             tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
         files = pa.concat_tables(tables)

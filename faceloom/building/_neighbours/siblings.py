@@ -24,8 +24,8 @@ def find_captions(folders: Folders, list_videos: Callable[[], Iterable[str]]) ->
     captions: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for folder, names in dict(_list_candidates(folders, list_videos)).items():
         for name in names:
-            if name.lower().endswith(CAPTION) and not is_companion(name):
-                stem = compose(name[: -len(CAPTION)])
+            if name.lower().endswith((CAPTION, ".json")) and not is_companion(name):
+                stem = compose(name.rpartition(".")[0])
                 for spelling in set(spell(folder)):
                     captions[spelling, stem.rpartition(".")[0] if is_video(stem) else stem].append(f"{folder}/{name}")
     fitting = {}

@@ -36,8 +36,8 @@ _KINDS = {
     SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_GIVE_RATE}",
     RAW_SUFFIXES: RAW_ADVICE,
     (".gif", ".exr", ".jxl", ".psd"): "this kind of image is not read; convert it to PNG, or to MP4 if it moves",
-    (".csv", ".tsv", ".xlsx", ".jsonl", ".parquet"): (
-        "a table is read only if it is given in place of the folder, or to `faceloom captions --table`"
+    (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".parquet"): (
+        "no caption was taken from it; if it is a table, give it in place of the folder, or to `faceloom captions --table`"
     ),
 }
 ADVICE = {ending: advice for endings, advice in _KINDS.items() for ending in endings}
@@ -53,6 +53,7 @@ class Unused:
         self._used = array("q")
         """The hashes of the paths, which take a twentieth of their memory."""
         self._refused: dict[str, str] = {}
+        self._notes: dict[str, dict[str, None]] = {}
 
     def use(self, path: str) -> None:
         """Do not name the file, unless it is refused."""
@@ -62,10 +63,19 @@ class Unused:
         """Name the file. ``reason`` has the cause and the fix, and is one of a few texts."""
         self._refused.setdefault(path, reason)
 
+    def pardon(self, path: str) -> None:
+        """Forget a refusal, because the file has another use."""
+        self._refused.pop(path, None)
+
+    def note(self, path: str, text: str) -> None:
+        """Say something about a file that is used."""
+        self._notes.setdefault(text, {})[path] = None
+
     def lines(self, manifest: Path) -> Iterator[str]:
         """The list. A file counts as used if any column of the local ``manifest`` names it."""
-        is_left = ~np.isin(np.fromiter(map(hash, self._files()), np.int64), self._used)
-        left = dict.fromkeys(path for path in compress(self._files(), is_left) if path not in self._refused)
+        yield from (f"note: {self.some(paths)}: {text}" for text, paths in self._notes.items())
+        is_left = ~np.isin(np.fromiter(map(hash, self.list_files()), np.int64), self._used)
+        left = dict.fromkeys(path for path in compress(self.list_files(), is_left) if path not in self._refused)
         for text in _texts(manifest) if left else ():
             left.pop(text, None)
             left.pop(f"{self._folders.root}/{text}", None)
@@ -96,7 +106,7 @@ class Unused:
         more = f" and {len(every) - _NAMED:,} more" if len(every) > _NAMED else ""
         return ", ".join(map(self._folders.shown, every[:_NAMED])) + more
 
-    def _files(self) -> Iterator[str]:
+    def list_files(self) -> Iterator[str]:
         """All but videos, hidden files, what Faceloom has written, and archives, of which the listing tells."""
         folders, root = self._folders.others, self._folders.root or ""
         ours = {folder for folder, names in folders.items() if _is_output(folder, names, folders)}

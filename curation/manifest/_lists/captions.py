@@ -1,0 +1,49 @@
+"""Makes the caption of a row its label ``caption``, whatever its heading is. Readers know only that label."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from faceloom.curation.manifest._lists.columns import Layout
+from faceloom.curation.manifest._lists.headings import option
+from faceloom.curation.manifest._lists.sample import Sample
+from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions, split_cell
+from faceloom.inputs.tables import Row
+
+
+class Captions:
+    """The captions of a list. Unless they are ``wanted``, or ``--column`` names them, they are only reported."""
+
+    def __init__(self, layout: Layout, sample: Sample, *, wanted: bool) -> None:
+        given = [heading for heading, meaning in layout.given.items() if meaning == "caption"]
+        headings = dict.fromkeys(each for row in sample.rows for each in row.cells if each not in layout.given)
+        chosen, others = choose_headings([*headings], [row.cells for row in sample.rows])
+        self._headings, self._others = given or chosen, [] if given else others
+        self._wanted = wanted or bool(given)
+        self._has_several = self._differs = False
+
+    def relabel(self, labels: dict[str, Any], row: Row, at: int, spans: int) -> dict[str, Any]:
+        """The ``labels`` of one of the row's ``spans``. Panda-70M has a caption for each."""
+        if not (texts := find_captions(row.cells, self._headings)):
+            return labels
+        if spans > 1 and len(each := split_cell(row.cells.get(self._headings[0]))) == spans:
+            texts = [each[at]]
+        self._has_several |= len(texts) > 1
+        own = next((name for name in labels if name.lower() == "caption"), "")
+        if isinstance(labels.get(own), str) and labels[own].split() == texts[0].split():
+            return labels
+        self._differs = True
+        if not self._wanted:
+            return labels
+        return {"captions": labels.get(own), **labels, own: None, "caption": texts[0] or None}
+
+    def report(self) -> Iterator[str]:
+        """What there is to say after the last row."""
+        if self._differs:
+            best = self._headings[0]
+            if not self._wanted:
+                yield f"the captions in {best!r} are not used; add {option(best, 'caption')}"
+            else:
+                yield f"captions from {best!r}" + f"; {SEVERAL}" * self._has_several
+        if self._others:
+            names = ", ".join(map(repr, self._others))
+            yield f"not used as the caption: {names}; to change that, add {option(self._others[0], 'caption')}"

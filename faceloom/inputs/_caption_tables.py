@@ -1,0 +1,53 @@
+"""Reads a table that gives captions to files or clips."""
+
+import unicodedata
+from collections.abc import Iterator
+from itertools import chain, islice
+from pathlib import Path
+
+from faceloom.inputs._captions import HEADINGS, choose_headings, rank_headings
+from faceloom.inputs.cell_values import unguarded
+from faceloom.inputs.tables import NoHeader, Row, Table, plain
+
+_OF_FILES = (
+    *("source_key", "file_name", "video_file_name", "video", "video_path", "video_file", "video_name", "path"),
+    *("file_path", "file", "target_video", "media_path", "clip_path", "clip_name", "source", "image_path", "image"),
+    *("clip_id", "clip", "video_id", "vid", "key", "id", "name"),
+)
+"""The surest first."""
+_JUDGED_ROWS = 100
+
+
+class CaptionTable:
+    """An open table, with the headings of ``files`` and of ``captions``, the best first, and those ``passed_over``.
+
+    In a table that was ``given`` for its captions, none is doubted. Raises :class:`UserError`.
+    """
+
+    def __init__(self, path: Path, *, given: bool) -> None:
+        table = Table(path, {"source": _OF_FILES, "caption": HEADINGS}, ["source"], "--table", by_heading=True)
+        self.headings, rows = table.others, iter(table)
+        first = list(islice(rows, _JUDGED_ROWS))
+        self.rows = chain(first, rows)
+        self.files = [each for name in map(plain, _OF_FILES) for each in self.headings if plain(each) == name]
+        self.captions, self.passed_over = choose_headings(self.headings, [row.cells for row in first])
+        if given and not self.captions:
+            self.captions = rank_headings(self.headings)
+        if not self.files or not (self.captions or (self.passed_over and not given)):
+            raise NoHeader(
+                f"{path} has no header with {'caption' if self.files else 'source'} (it has "
+                f"{', '.join(self.headings)[:120]!r}); name its columns caption, and clip_id or source"
+            )
+
+    def list_names(self, row: Row) -> Iterator[tuple[str, str]]:
+        """Each heading of ``files`` that has a value in the row, with that. Raises :class:`BadCell`."""
+        for heading in self.files:
+            if isinstance(cell := row.cells.get(heading), dict):  # Hugging Face's Video
+                cell = cell.get("path")
+            if not isinstance(cell, list | bytes) and (text := Row(row.table, row.line, {heading: cell}).text(heading)):
+                yield heading, unguarded(text)
+
+
+def tidy_name(text: str) -> str:
+    """A path as source keys spell it."""
+    return unicodedata.normalize("NFC", text.strip('"').replace("\\", "/").removeprefix("./"))
