@@ -7,6 +7,7 @@ curate:
     piece_s: 60                  # default 0; long videos are decided in pieces, side by side
     salvage: true                # default false; damage costs only its seconds
     decomb: true                 # default false; combing is found in the picture
+    vet: true                    # default false; no slow motion, time-lapse, 3D, sideways picture or swapped colours
   edits:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
     recheck: true                # default false; a jolt, a lost frame or a key frame is no cut

@@ -22,6 +22,7 @@ from faceloom.curation._analyse.tables import (
     CHANGES,
     EMBEDDINGS,
     EMBLEMS,
+    MISHAPS,
     OVERLAYS,
     PANELS,
     PHOTO_DISTANCES,
@@ -38,6 +39,7 @@ from faceloom.curation._vision.emblems import EmblemFinder
 from faceloom.curation._vision.foreground import dark_foreground
 from faceloom.curation._vision.insets import InsetFinder
 from faceloom.curation._vision.lettering import follow_lettering
+from faceloom.curation._vision.mishaps import choose_looks, find_mishaps
 from faceloom.curation._vision.overlay_search import choose_views
 from faceloom.curation._vision.overlays import Overlays, find_pop_ups, look_positions, overlays_of
 from faceloom.curation._vision.own_picture import own_picture
@@ -163,6 +165,24 @@ class Footage:
             reach = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [reach, [*map(sha256_of, _silhouette_weights(config))]]
         return self.store.get(CENSUS, inputs, look, usable), borders
+
+    def mishaps(self, looks: Looks) -> dict[str, float]:
+        """The statistics of ``video.vet`` for the shot of ``looks``; none if they need footage that is not there."""
+        if not self._config.video.vet:
+            return {}
+        chosen = choose_looks(looks.faces)
+        times_s, faces = looks.times_s[chosen], [looks.faces[at] for at in chosen]
+
+        def find() -> dict[str, float]:
+            assert self._tools is not None
+            frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
+            return find_mishaps(zip(frames, faces, strict=True), self._tools.finder)
+
+        boxes = [[face.box for face in present] for present in faces]
+        try:
+            return self.store.get(MISHAPS, [times_s, self._size, boxes, self._networks()], find)
+        except NotAnalysed:
+            return {}
 
     @property
     def embeds(self) -> bool:

@@ -165,11 +165,13 @@ class Analyst:
         if lane.ended and (not all_statistics or part.statistics.get("damaged")):
             return
         with self.clock.step("census"):
-            census = whole_census(*self.footage.looks(sampling, of_everybody=False), self.canonical, config)
+            looks, borders = self.footage.looks(sampling, of_everybody=False)
+            census = whole_census(looks, borders, self.canonical, config)
             if self.footage.transparent:  # the ground beside a person who was cut out is no bar
                 census = replace(census, content=(0, 0, *census.size))
             clear = clear_of_others(census, sampling.times_s, config)
             statistics = {**lane.statistics, **census_statistics(census, clear, sampling.fps, config)}
+            statistics |= self.footage.mishaps(looks)
         lane = judged(replace(lane, census=census, statistics=statistics))
         yield ShotAnalysis([lane])
         if (lane.ended and not all_statistics) or statistics["face_run_s"] == 0:
@@ -205,6 +207,8 @@ class Analyst:
             count = {"people": float(looks.people(config.character))}
             if not self._insisted and (crowd := first_failure(count, config)):
                 return ShotAnalysis([self._lane(shot, known, crowd, count)])
+            mishaps = self.footage.mishaps(looks)
+            known = {**known, **mishaps}
             people = people_of(looks, borders, self.canonical, config, self.clip.box)
         of_shot = {
             "people": max(count["people"], 1.0),
@@ -235,6 +239,7 @@ class Analyst:
             with suppress(NotAnalysed):  # for stills: their own search sees too few frames to find a logo
                 self.footage.overlays(sampling, looks)
         empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
+        empty = first_failure(mishaps, config) or empty[0], empty[1]
         lanes += [self._lane((shot[0] + start, shot[0] + stop), known, *empty) for start, stop in runs_of(nobody)]
         return ShotAnalysis(lanes, others)
 
@@ -252,6 +257,7 @@ class Analyst:
             with suppress(NotAnalysed), self.clock.step("census"):
                 looks, borders = self.footage.looks(lane.sampling, of_everybody=True)
                 if looks.people(config.character) <= config.character.max_people:
+                    self.footage.mishaps(looks)  # stills find them in the store
                     for number, person in enumerate(people_of(looks, borders, self.canonical, config, self.clip.box)):
                         present.append((replace(lane, number=number, face=in_shares(person.face, looks.size)), person))
             self._embeddings(present)

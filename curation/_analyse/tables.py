@@ -15,6 +15,7 @@ from faceloom.curation._analyse.store import Row, Table
 from faceloom.curation._analyse.track import Sightings
 from faceloom.curation._vision.changes import Changes
 from faceloom.curation._vision.continuity import VIEW_SHAPE
+from faceloom.curation._vision.mishaps import NAMES
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation._vision.steps import FLOW, MAPS, Steps
 from faceloom.curation._vision.timed_boxes import TimedBox
@@ -230,6 +231,10 @@ EMBEDDINGS: Table[LaneEmbedding] = Table(
     EMBEDDING_COLUMNS,
     vars,
     lambda row: LaneEmbedding(**{name: row[name] for name in EMBEDDING_COLUMNS}),
+)
+
+MISHAPS: Table[dict[str, float]] = Table(
+    "mishaps", 1, dict.fromkeys(NAMES, pa.float64()), dict, lambda row: {name: row[name] for name in NAMES}
 )
 
 PHOTO_DISTANCES: Table[float] = Table(

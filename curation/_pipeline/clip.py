@@ -97,13 +97,17 @@ class ClipPipeline:
             assert self._tools is not None
             with self._clock.step("census"):
                 faces = analyse_photo(self._clip, probed, self._store, self._tools, self._config)
-            return select_photo(self._clip, faces, self._config)
+            selection = select_photo(self._clip, faces, self._config)
+            return replace(selection, statistics={**selection.statistics, **self._get_tags(probed)})
         decide = partial(self._decomb_and_decide, all_statistics=all_statistics)
         if self._config.video.salvage:
             return decide_salvaged(self._clip, probed, self._config.video, self._store, self._clock, decide)
         with self._clock.step("probe"):
             parts = parts_of(self._clip, probed, self._config.video)
         return decide(parts, ())
+
+    def _get_tags(self, probed: Probe) -> dict[str, float]:
+        return probed._tags if probed._tags and self._config.video.vet else {}
 
     def _decomb_and_decide(self, parts: Sequence[Part], damaged: Sequence[Part], all_statistics: bool) -> Selection:
         decide = partial(self._note_and_decide, damaged=damaged, all_statistics=all_statistics)
@@ -118,6 +122,7 @@ class ClipPipeline:
         for part in parts:
             if self._config.voice.find:
                 part.statistics["audio_only"] = 0.0
+            part.statistics.update(self._get_tags(part.probed))
             self._store.note(PARTS, [part.sampling.times_s], (self._store.source or "", part))
         self._early.clear()  # of a try that met combs or damage
         return self.decide_parts(parts, all_statistics)

@@ -113,6 +113,8 @@ def _selected(clip: Clip, tables: Tables, config: CurationConfig, cuts: Sequence
 def _is_sampled_alike(part: Part, config: CurationConfig) -> bool:
     if ("damaged" in part.statistics) != config.video.salvage:
         return False
+    if "stereo_3d" in part.statistics and not config.video.vet:
+        return False
     if part.statistics.get("damaged"):
         return True
     source_fps, sampling = part.statistics["source_fps"], part.sampling

@@ -16,7 +16,7 @@ from faceloom.curation._analyse.looks import Looks
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.people import people_of
 from faceloom.curation._analyse.store import NotAnalysed, Store, results_in
-from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBEDDINGS, EMBLEMS, OVERLAYS, PANELS, PARTS
+from faceloom.curation._analyse.tables import CENSUS, CHANGES, EMBEDDINGS, EMBLEMS, MISHAPS, OVERLAYS, PANELS, PARTS
 from faceloom.curation._clock import StepClock
 from faceloom.curation._stills.stored_rows import read_clips
 from faceloom.curation._vision.character import face_height_px
@@ -34,7 +34,7 @@ Lane = Mapping[str, Any]
 _BLINKS, _SMILES = [9, 10], [44, 45]  # among the blendshapes
 _LIPS = 13, 14
 _MOST_OF_LANE = 40
-_TABLES = {each.name for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS)}
+_TABLES = {each.name for each in (PARTS, CENSUS, EMBEDDINGS, PANELS, CHANGES, OVERLAYS, EMBLEMS, MISHAPS)}
 """All that is asked of the store here."""
 
 
@@ -105,7 +105,7 @@ class FrameFinder:
             people = []
         people = [each for each in people if _is_at(lane, each.face, looks)]
         people = people or people_of(looks, borders, self.canonical, self.config, lane["face"])
-        if not people or people[0].aside:
+        if not people or people[0].aside or any(footage.mishaps(looks).values()):
             return
         census, overlays = people[0].census, None
         with suppress(NotAnalysed):

@@ -1,5 +1,6 @@
 """Decodes a photo as it is meant to be seen: upright, in sRGB, and on white. The content tells the format, not the name."""
 
+import re
 import struct
 import warnings
 from collections.abc import Iterator
@@ -15,7 +16,9 @@ import numpy as np
 import pillow_heif
 from PIL import ExifTags, Image, ImageCms
 
-from faceloom.curation.footage.colours import RgbConverter
+from faceloom.curation.footage._provenance import declares_generated
+from faceloom.curation.footage._tags import GENERATED
+from faceloom.curation.footage.colours import HDR, RgbConverter, _from_adobe_rgb, _is_wide
 from faceloom.curation.footage.video import Probe, VideoError
 
 MOST_PIXELS, _MOST_MIB = 128_000_000, 512
@@ -25,6 +28,8 @@ pillow_heif.register_heif_opener(thumbnails=False, depth_images=False, aux_image
 # What Pillow raises for damaged files. Some formats raise Python's own exceptions.
 _DAMAGED = (OSError, ValueError, SyntaxError, EOFError, IndexError, RuntimeError, struct.error)
 _STRIP_PIXELS, _ENOUGH_PX = 4_000_000, 2048
+_HEAD_BYTES = 1 << 20
+_SRGB, _ADOBE_RGB = 1, 2  # Exif's ColorSpace
 # By Exif orientation: whether the upright picture was reversed, and then its quarter turns counter-clockwise.
 _STORED = {2: (True, 0), 3: (False, 2), 4: (True, 2), 5: (True, 1), 6: (False, 1), 7: (True, 3), 8: (False, 3)}
 
@@ -41,7 +46,12 @@ def probe_photo(path: str) -> Probe:
     """The local file ``path`` as a source of one frame. Raises the two errors above."""
     with open_image(_read_file(path), path) as image:
         width, height = _upright_size(image)
-    return Probe(path, width, height, 0, np.zeros(1), "", "rgb24", False, True, _photo=partial(read_photo, path))
+        # JPEG spreads a C2PA manifest over segments, each with 16 bytes of headers.
+        manifest = b"".join(data[16:] for name, data in getattr(image, "applist", ()) if name == "APP11")
+        tags = {GENERATED: float(declares_generated(path, [*image.info.items(), ("C2PA", manifest)]))}
+    return Probe(
+        path, width, height, 0, np.zeros(1), "", "rgb24", False, True, _photo=partial(read_photo, path), _tags=tags
+    )
 
 
 def shrink_photo(probed: Probe) -> Probe:
@@ -83,6 +93,7 @@ def open_image(data: bytes, name: str, most_pixels: int = MOST_PIXELS) -> Iterat
             width, height = image.size
             if width * height > most_pixels:
                 raise OversizedPhotoError(f"{name} has {width}x{height} px, but {most} are read; shrink it first")
+            _note_codes(image, data)
             yield image
     except Image.DecompressionBombError:
         raise OversizedPhotoError(f"{name} is too large: {most} pixels are read; shrink it first") from None
@@ -101,8 +112,10 @@ def decode_image(image: Image.Image) -> np.ndarray:
     is_reversed, turns = _read_orientation(image)
     stored = np.rot90(picture[:, ::-1] if is_reversed else picture, turns)
     rows = max(1, _STRIP_PIXELS // image.width)
+    is_adobe = _is_adobe_rgb(image)
     for top in range(0, image.height, rows):
-        stored[top : top + rows] = _in_srgb(image.crop((0, top, image.width, min(top + rows, image.height))))
+        strip = _in_srgb(image.crop((0, top, image.width, min(top + rows, image.height))))
+        stored[top : top + rows] = _from_adobe_rgb(strip) if is_adobe else strip
     return picture
 
 
@@ -125,6 +138,28 @@ def _upright_size(image: Image.Image) -> tuple[int, int]:
     return (image.height, image.width) if _read_orientation(image)[1] % 2 else image.size
 
 
+def _note_codes(image: Image.Image, data: bytes) -> None:
+    """Add the primaries and the curve of H.273 to ``image.info``, as the reader of HEIF does. Pillow ignores them."""
+    profile, head = image.info.get("icc_profile"), data[:_HEAD_BYTES]
+    found = re.search(rb"(?s)\0\0\0\x04cICP(.)(.)", head) if image.format == "PNG" else None
+    if isinstance(profile, bytes):
+        found = found or re.search(rb"(?s)cicp\0{4}(.)(.)", profile)
+    elif image.format == "AVIF":  # later ones are of a gain map
+        found = re.search(rb"(?s)colrnclx\0(.)\0(.)", head)
+    if found:
+        image.info["nclx_profile"] = {"color_primaries": ord(found[1]), "transfer_characteristics": ord(found[2])}
+
+
+def _is_adobe_rgb(image: Image.Image) -> bool:
+    """Cameras embed no profile, and say so only in Exif."""
+    if image.format in ("JPEG", "MPO") and image.mode == "RGB" and not image.info.get("icc_profile"):
+        with suppress(KeyError, TypeError, *_DAMAGED):
+            exif = image.getexif()
+            space = exif.get_ifd(ExifTags.IFD.Exif).get(ExifTags.Base.ColorSpace)
+            return space == _ADOBE_RGB or (space != _SRGB and exif.get_ifd(ExifTags.IFD.Interop).get(1) == "R03")
+    return False
+
+
 def _in_srgb(image: Image.Image) -> np.ndarray:
     profile, codes = image.info.get("icc_profile"), image.info.get("nclx_profile")
     if image.mode.startswith("I"):
@@ -133,7 +168,7 @@ def _in_srgb(image: Image.Image) -> np.ndarray:
     if image.has_transparency_data:
         image = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA"))
     image = image.convert(mode)
-    if profile:
+    if profile and not (codes and codes["transfer_characteristics"] in HDR):
         # It may be for other channels than the picture's. Most programs ignore it then, too.
         with suppress(ImageCms.PyCMSError, OSError, ValueError, TypeError):
             source = ImageCms.ImageCmsProfile(BytesIO(profile))
@@ -143,7 +178,7 @@ def _in_srgb(image: Image.Image) -> np.ndarray:
     pixels = np.asarray(image.convert("RGB"))
     if not codes:
         return pixels
-    # HEIF may state its colours as a video does, HDR included.
+    # A photo may state its colours as a video does, HDR included.
     frame = av.VideoFrame.from_ndarray(pixels, "rgb24")
     frame.color_primaries, frame.color_trc = codes["color_primaries"], codes["transfer_characteristics"]
-    return RgbConverter()(frame)
+    return RgbConverter()(frame) if _is_wide(frame) else pixels

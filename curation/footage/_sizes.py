@@ -12,6 +12,7 @@ import av
 import cv2
 import numpy as np
 
+from faceloom.curation.footage._display import read_aspect
 from faceloom.curation.footage.containers import _is_broadcast, _new_decoder
 
 # The bytes of a key frame that hold its size. They are only compared; a false alarm costs one decoded frame.
@@ -76,7 +77,7 @@ class SizeWatch:
 
     def sizes(self, container: av.container.InputContainer) -> list[tuple[int, Stored]]:
         """Each size with the number of its first packet."""
-        stated = self._stream.sample_aspect_ratio or None
+        stated = read_aspect(self._stream)
         first = self._decoded(*self._first) if self._first and self._changes else None
         first = first or (self._stream.codec_context.width, self._stream.codec_context.height, stated)
         sizes: list[tuple[int, Stored]] = []

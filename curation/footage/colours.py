@@ -21,12 +21,14 @@ HDR: dict[int, str] = {ColorTrc.ARIB_STD_B67: "hlg", ColorTrc.SMPTE2084: "pq"}
 # light as HDR. What is brighter, up to the 1000 cd/m² that phones record, shares the rest.
 _WHITE_NITS, _PEAK_NITS, _KNEE = 203.0, 1000.0, 0.75
 _SDR_GAMMA = 2.4  # BT.1886
+_ADOBE, _ADOBE_GAMMA = -1, 563 / 256  # H.273 has no number for it
 
 # Chromaticities of red, green and blue. All have the white point D65.
 _GAMUTS: dict[int, tuple[tuple[float, float], ...]] = {
     ColorPrimaries.BT709: ((0.640, 0.330), (0.300, 0.600), (0.150, 0.060)),
     ColorPrimaries.BT2020: ((0.708, 0.292), (0.170, 0.797), (0.131, 0.046)),
     ColorPrimaries.SMPTE432: ((0.680, 0.320), (0.265, 0.690), (0.150, 0.060)),  # Display P3
+    _ADOBE: ((0.640, 0.330), (0.210, 0.710), (0.150, 0.060)),
 }
 _D65 = (0.3127, 0.3290)
 _STEPS = 33  # of each colour in the table that is interpolated
@@ -146,6 +148,15 @@ def in_sdr(signal: NDArray[np.float64], curve: int, primaries: int) -> NDArray[n
         shown = np.minimum(brightest, _KNEE) + above / (1 + above * bend)
         light = light * shown / np.maximum(brightest, 1e-9)
     return np.asarray(np.minimum(light, 1) ** (1 / _SDR_GAMMA))
+
+
+def _from_adobe_rgb(pixels: np.ndarray) -> np.ndarray:
+    """uint8 ``[H, W, 3]`` in Adobe RGB (1998), as sRGB."""
+    light = cv2.LUT(pixels, (np.linspace(0, 1, 256) ** _ADOBE_GAMMA * 0xFFFF).astype(np.float32))
+    light = cv2.transform(light, np.linalg.solve(_xyz_of(ColorPrimaries.BT709), _xyz_of(_ADOBE)))
+    steps = np.linspace(0, 1, 0x10000)
+    curve = np.where(steps <= 0.0031308, 12.92 * steps, 1.055 * steps ** (1 / 2.4) - 0.055)
+    return np.asarray(np.rint(255 * curve).astype(np.uint8)[light.clip(0, 0xFFFF).astype(np.uint16)])
 
 
 def _pq_nits(signal: NDArray[np.float64]) -> NDArray[np.float64]:

@@ -18,6 +18,7 @@ from typing import Any, BinaryIO
 import av
 
 from faceloom.curation.footage._damage.strays import drop_strays
+from faceloom.curation.footage._display import restore_colours
 from faceloom.curation.footage._timeline import Jumps, Recording, find_recordings
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.host._pyav import open_input
@@ -82,6 +83,7 @@ def _pictures(container: av.container.InputContainer) -> av.VideoStream | None:
     if stream.codec_context is not None:
         stream.codec_context.thread_count = 1
         stream.codec_context.options = DECODER_OPTIONS
+        restore_colours(stream)
     return stream
 
 

@@ -11,11 +11,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
-from typing import Any
 
 import av
 import numpy as np
-from av.sidedata.sidedata import Type
 from av.video.reformatter import VideoReformatter
 from pydantic import Field
 
@@ -24,7 +22,9 @@ from faceloom.curation.footage._combing.repair import Combing
 from faceloom.curation.footage._damage.demuxing import PacketWatch
 from faceloom.curation.footage._damage.log import Lines, capture_log
 from faceloom.curation.footage._damage.packets import Packets
+from faceloom.curation.footage._display import read_orientation
 from faceloom.curation.footage._sizes import Part, SizeWatch, Stored, fitted
+from faceloom.curation.footage._tags import read_tags
 from faceloom.curation.footage.colours import HDR, RgbConverter
 from faceloom.curation.footage.containers import (
     MAX_FRAMES,
@@ -62,6 +62,9 @@ class VideoConfig(Section):
     """Whether damage in a file costs only its seconds, up to the next clean keyframe."""
     decomb: bool = Field(False, exclude_if=lambda decomb: not decomb)
     """Whether combing and telecine are looked for in the picture, whatever the file's flags say."""
+    vet: bool = Field(False, exclude_if=lambda vet: not vet)
+    """Whether footage is rejected if it is tagged as slow motion, time-lapse or 3D, lies on its side, or has red and blue
+    swapped; and whether the ledger says which files declare that they are generated."""
 
 
 _LONGEST_H = 12
@@ -153,6 +156,8 @@ class Probe:
     """May give a reader the frames that it is to watch, because they are being decoded anyway."""
     _photo: Callable[[tuple[int, int]], np.ndarray] | None = None
     """If the source is a photo: reads its only frame at a width and height."""
+    _tags: dict[str, float] | None = None
+    """The statistics that the file's tags give."""
 
     def _open(self) -> av.container.InputContainer:
         return open_footage(self.path, salvage=self._packets is not None)
@@ -299,7 +304,7 @@ def _probe(container: av.container.InputContainer, path: str, log: Lines | None 
     if first.interlaced_frame and stream.codec_context.name == "h264":
         shown = _without_second_fields(shown, stream)
     pts_s, timed = _times(shown, stream, container.format.name)
-    rotation, mirrored = first.rotation % 360, _is_mirrored(first)
+    rotation, mirrored = read_orientation(stream, first)
     sizes = {}
     for number, size in watch.sizes(container):
         start = number
@@ -325,6 +330,7 @@ def _probe(container: av.container.InputContainer, path: str, log: Lines | None 
         hdr=HDR.get(first.color_trc),
         joined=joined or (len(parts) > 1 and not watch.seekable),
         parts=parts,
+        _tags=read_tags(stream, first, pts_s),
         _packets=damage.finish(pts_s, timed=timed, interlaced=first.interlaced_frame, incomplete=incomplete)
         if damage
         else None,
@@ -416,19 +422,6 @@ def _promised(container: av.container.InputContainer, stream: av.VideoStream) ->
         # An edit list can leave out whole groups of pictures. FFmpeg takes them from the index, but counts them.
         return len(stream.index_entries)
     return stream.frames
-
-
-def _is_mirrored(frame: av.VideoFrame) -> bool:
-    """Whether the display matrix reverses the picture, as those of selfies do: its determinant is negative."""
-    try:
-        data: Any = frame.side_data
-        matrix = data.get(Type.DISPLAYMATRIX)
-    except ValueError:  # PyAV does not know all types of side data
-        return False
-    if matrix is None:
-        return False
-    a, b, _, c, d = np.frombuffer(matrix, np.int32)[:5].astype(float)
-    return bool(a * d < b * c)
 
 
 def _refuse_large(path: str, width: int, height: int) -> None:

@@ -137,6 +137,12 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_measured_from("census", "damaged", "combed_share"),
     ),
     Effect(
+        ("video.vet",),
+        "measurement",
+        "decides whether faults of a whole file are looked for",
+        stale=frozenset({"slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"}),
+    ),
+    Effect(
         ("video.max_fps",),
         "measurement",
         "decides which frames are analysed in clips shorter than 49 frames",

@@ -45,6 +45,12 @@ _TABLE = (
         "share of sampled frames that repeat the previous one; with quality.repeat_fps, of a window's frames at that rate",
     ),
     Statistic("combed_share", "share", "probe", "with video.decomb: share of frames that were combed, or flagged so"),
+    Statistic("slowed_by", "ratio", "probe", "with video.vet: tagged rate of capture over the frame rate, or 1"),
+    Statistic("sped_up_by", "ratio", "probe", "with video.vet: frame rate over the tagged rate of capture, or 1"),
+    Statistic("stereo_3d", "0/1", "probe", "with video.vet: the file's tags say that it shows two views"),
+    Statistic("declared_generated", "0/1", "probe", "with video.vet: the file says that it is generated; not verified"),
+    Statistic("sideways", "0/1", "census", "with video.vet: the shot's faces lie on their side or are upside down"),
+    Statistic("swapped_colours", "0/1", "census", "with video.vet: the shot's largest face has red and blue swapped"),
     Statistic("bars_share", "share", "census", "share of the frame that constant bars at its edges fill"),
     Statistic("inset", "0..1", "census", "visible part of the faintest edge of an inset picture around the face"),
     Statistic(

@@ -1,4 +1,4 @@
-"""Notes on how many samples of a build look ungraded or squeezed, or move in uneven steps.
+"""Notes on how many samples of a build look ungraded or squeezed, move in uneven steps, or are declared as generated.
 
 Each function raises :class:`UserError` if the ledger cannot be read.
 """
@@ -10,8 +10,10 @@ import numpy as np
 import pyarrow.compute as pc
 
 from faceloom.curation._framing.export_crop import ExportConfig
+from faceloom.curation.footage._tags import GENERATED
 from faceloom.host._plural import counted
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.photos import PHOTO
 
 _NARROWEST, _WIDEST = 0.78, 1.3  # see bench.picture
 _MOST_SPREAD = 0.3
@@ -35,6 +37,27 @@ def squeezed_lines(dataset: Path) -> Iterator[str]:
         yield (
             f"note: the face looks squeezed or stretched in {counted(odd, 'sample', grouped=True)}, for example "
             f"in {example}; correct the aspect ratio of such footage first"
+        )
+
+
+def generated_lines(dataset: Path) -> Iterator[str]:
+    """A note, if the files of samples or photos in ``dataset`` declare that they are generated."""
+    samples, photos, example = 0, 0, ""
+    for batch in ClipTable(dataset).batches(["outcome", "rule", "source_key", GENERATED]):
+        if GENERATED in batch.column_names:
+            is_used = (pc.field("outcome") == "kept") | (pc.field("rule") == PHOTO)
+            if len(found := batch.filter(is_used & (pc.field(GENERATED) == 1))):
+                kept = found["rule"].null_count
+                samples, photos = samples + kept, photos + len(found) - kept
+                example = example or found["source_key"][0].as_py()
+    if example:
+        counts = (
+            counted(count, name, grouped=True) for count, name in ((samples, "sample"), (photos, "photo")) if count
+        )
+        remedy = f'; export-clips --where "{GENERATED} = 0" leaves out such samples' if samples else ""
+        yield (
+            f"note: declared as wholly or partly generated: {' and '.join(counts)}, for example in {example}{remedy}. "
+            "Signatures are not verified, and a file that declares nothing may be generated too"
         )
 
 

@@ -9,7 +9,7 @@ from faceloom.building._contents import record_contents
 from faceloom.building._decisions.steps import count_drops
 from faceloom.building._display import next_command, review_lines, yield_lines
 from faceloom.building._exporting import Exported
-from faceloom.building._looks import squeezed_lines, uneven_lines, ungraded_lines
+from faceloom.building._looks import generated_lines, squeezed_lines, uneven_lines, ungraded_lines
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
 from faceloom.building._result import BuildResult, result_of
@@ -64,7 +64,12 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     if transcribes and setup.request.target is None and (marked := _count_other_voices(dataset)):
         voices.append(f"note: transcripts, and exports for models that train on audio, leave out {marked}")
     looks, audio = remember(
-        dataset, "notes", lambda: [[*ungraded_lines(dataset), *squeezed_lines(dataset)], [*audio_lines(dataset)]]
+        dataset,
+        "notes",
+        lambda: [
+            [*ungraded_lines(dataset), *squeezed_lines(dataset), *generated_lines(dataset)],
+            [*audio_lines(dataset)],
+        ],
     )
     picture = [*looks, *drawn_lines(dataset, setup.config)]
     audio = [*audio, *describe_music(dataset, setup.config)]

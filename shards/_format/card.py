@@ -46,6 +46,13 @@ CARD_NAME = "README.md"
 SHARDS_CARD_NAME = ".huggingface.yaml"
 ADDRESS_LABEL = "downloaded_from"
 """The label with the address of a download."""
+UNCHECKED = """\
+## What nobody checked
+
+Faceloom does not check anybody's age, nudity, consent, or whether a face is real.
+At most, it notes which files declare that they are generated.
+It verifies no signature, and a generated file may declare nothing.
+"""
 _MARK = "Written by Faceloom, which keeps this file up to date unless you edit it:"
 _COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "threshold", "clip_id", "track"]
 _MOST_SOURCES = 100
@@ -180,6 +187,7 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
         most = nsmallest(_MOST_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0]))
         yield from _table(("address", "licence", "samples"), [(*map(_text, names), count) for names, count in most])
     yield from _people(tracks, people)
+    yield UNCHECKED
     yield "## Rules\n"
     yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
     if rules:

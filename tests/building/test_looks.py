@@ -9,7 +9,7 @@ from transformers import SiglipConfig, SiglipModel
 
 from faceloom.building import _drawn
 from faceloom.building._drawn import drawn_lines
-from faceloom.building._looks import squeezed_lines, ungraded_lines
+from faceloom.building._looks import generated_lines, squeezed_lines, ungraded_lines
 from faceloom.building._variety import describe_variety
 from faceloom.curation._networks.siglip_head import PoolingHead
 from faceloom.curation.config import CurationConfig
@@ -120,3 +120,13 @@ def test_a_shot_or_source_that_dominates_is_noted(tmp_path):
     assert "4 of 12 samples are from one shot of long.mp4" in noted("shot", [0, 0, 0, 0], 8)
     assert "4 of 5 samples are from long.mp4" in noted("source", [0, 1, 2, 3], 1)
     assert not noted("varied", [0, 0, 2, 2], 8)
+
+
+def test_samples_and_photos_that_declare_to_be_generated_are_counted(tmp_path):
+    fates = (Kept(), 0), (Rejected("yaw", 50, 45), 1), (Kept(), 1), (Rejected("photo", 1, 0), 1)
+    rows = [Decision(CLIPS[at], fate, {"declared_generated": flag}) for at, (fate, flag) in enumerate(fates)]
+    write_whole_dataset(tmp_path / "some", [rows])
+    write_whole_dataset(tmp_path / "none", [rows[:2]])
+    (told,) = generated_lines(tmp_path / "some")
+    assert "1 sample and 1 photo, for example in 2.mp4" in told
+    assert not list(generated_lines(tmp_path / "none"))

@@ -5,7 +5,7 @@ from typing import Any
 
 from faceloom.curation._analyse.store import digest
 from faceloom.curation.exports._packing.samples import ARRAYS
-from faceloom.shards._format.card import CARD_NAME, SHARDS_CARD_NAME, _replace, declare, declare_field
+from faceloom.shards._format.card import CARD_NAME, SHARDS_CARD_NAME, UNCHECKED, _replace, declare, declare_field
 from faceloom.shards._format.clip_shards import ClipShards
 from faceloom.shards.dataset import SHARD_FOLDER
 
@@ -36,7 +36,7 @@ def write_cards(out: Path, listed: ClipShards) -> None:
     description = f"Faceloom clips {digest([each.sha256 for each in listed.shards])}"
     at_top, beside = (declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", ""))
     text = _README.format(fps=listed.fps, fields=", ".join(f"`{name}`" for name in listed.fields))
-    _replace(out / CARD_NAME, f"---\n{at_top}---\n\n{text}", "<!-- {} -->\n", _REMEDY)
+    _replace(out / CARD_NAME, f"---\n{at_top}---\n\n{text}{UNCHECKED}\n", "<!-- {} -->\n", _REMEDY)
     # This overrules the README. With an edited one, `datasets` would go on serving dropped clips from its cache.
     _replace(out / SHARDS_CARD_NAME, at_top, "# {}\n", _REMEDY)
     _replace(out / SHARD_FOLDER / SHARDS_CARD_NAME, beside, "# {}\n", _REMEDY)

@@ -22,9 +22,10 @@ from faceloom.curation.footage._composite.assembled import create
 from faceloom.curation.footage._composite.playlists import Playlist
 from faceloom.curation.footage._composite.reading import Tally, Unusable
 from faceloom.curation.footage._composite.segments import Run, copy_runs
+from faceloom.curation.footage._display import describe_display
 from faceloom.curation.footage._sound import _PRIMING, tracks_of
 from faceloom.curation.footage._timeline import SECOND
-from faceloom.curation.footage.containers import _pictures, open_footage, packets_of
+from faceloom.curation.footage.containers import _pictures, frames_of, open_footage, packets_of
 
 _TICK = Fraction(1, SECOND)
 _START = 10 * SECOND  # NUT has no times below 0, and decoding begins before the first frame is shown
@@ -161,6 +162,7 @@ def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterat
             name = stream.codec_context.codec.canonical_name
             if copy is None:
                 copy, codec = _add_like(out, stream), name
+                copy.metadata.update(_describe(span.run))
                 if name in _IN_BAND:
                     BitStreamFilterContext(_IN_BAND[name], stream, copy)  # converts the copy's header, but not its tag
                     copy.codec_context.codec_tag = name.upper()
@@ -173,6 +175,15 @@ def _copy_video(spans: list[_Span], out: av.container.OutputContainer) -> Iterat
                     dts = max(dts + 1, pts + span.shift - _START)
                     packet.stream, packet.time_base, packet.pts, packet.dts = copy, _TICK, pts + span.shift, dts
                     yield packet
+
+
+def _describe(run: Run) -> dict[str, str]:
+    """The tag for what the header of an MP4 says. A transport stream says it in its packets."""
+    if run.kind == "mp4":
+        with open_footage(str(run.file), salvage=True) as container:
+            if (stream := _pictures(container)) and (first := next(frames_of(container, stream, as_stored=True), None)):
+                return describe_display(stream, first)
+    return {}
 
 
 def _copy_audio(heard: list[tuple[Run, list[_Span]]], out: av.container.OutputContainer) -> Iterator["av.Packet[Any]"]:

@@ -4,6 +4,7 @@ import filecmp
 import os
 import re
 import shutil
+from fractions import Fraction
 
 import av
 import cv2
@@ -314,3 +315,14 @@ def test_photos_are_no_frames(tmp_path, join):
         Image.new("RGB", (20 + number % 3, 20)).save(tmp_path / f"{number}.jpg")
     with pytest.raises(UnreadableVideoError, match="different sizes"):
         join(tmp_path / "{n}.jpg@25fps")
+
+
+def test_a_joined_playlist_is_shown_as_its_header_says(tmp_path, join):
+    hlg = {"color_primaries": 9, "color_trc": 18, "colorspace": 9}
+    playlist = write_hls(tmp_path, FMP4 | APART, codec="libvpx-vp9", options={}, tags=hlg, sample_aspect=Fraction(3, 4))
+    header = videos.orient(tmp_path / "init_0.mp4", (0, 1, 1, 0))
+    whole = tmp_path / "whole.mp4"
+    whole.write_bytes(b"".join(each.read_bytes() for each in [header, *sorted(tmp_path.glob("track0*.m4s"))]))
+    joined = join(playlist)
+    assert (joined.width, joined.hdr, joined.mirrored) == (joined.height, "hlg", True)
+    assert np.array_equal(*(next(FrameReader(each).frames([25])) for each in (joined, probe(str(whole)))))

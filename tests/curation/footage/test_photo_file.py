@@ -5,7 +5,7 @@ import zlib
 
 import numpy as np
 import pytest
-from PIL import Image, ImageCms, ImageOps
+from PIL import Image, ImageCms, ImageOps, PngImagePlugin
 
 from faceloom.curation.footage import _photo_file
 from faceloom.curation.footage._photo_file import (
@@ -107,3 +107,20 @@ def test_a_jpeg_that_has_lost_its_middle_is_refused(tmp_path):
 def test_the_header_refuses_a_huge_photo(tmp_path, size):
     with pytest.raises(OversizedPhotoError, match="at most 128 million"):
         probe_photo(str(write_header(tmp_path / "x.png", *size)))
+
+
+@pytest.mark.parametrize(("space", "index", "shown"), [(0xFFFF, "R03", ORANGE), (1, "R98", (227, 127, 30))])
+def test_adobe_rgb_is_recognised_by_exif_alone(tmp_path, space, index, shown):
+    exif = Image.Exif()
+    exif[0x8769] = {0xA001: space, 0xA005: {1: index}}
+    path = write(tmp_path / "x.jpg", Image.new("RGB", (16, 16), (227, 127, 30)), exif=exif, quality=100)
+    assert read(path)[0, 0].tolist() == pytest.approx(shown, abs=4)
+
+
+@pytest.mark.parametrize("suffix", ["avif", "png"])
+def test_hdr_is_tone_mapped(tmp_path, suffix):
+    info = PngImagePlugin.PngInfo()
+    info.add(b"cICP", bytes([9, 16, 0, 1]))
+    path = write(tmp_path / f"x.{suffix}", Image.new("RGB", (16, 16), (130,) * 3), pnginfo=info)  # 100 cd/m² in PQ
+    path.write_bytes(path.read_bytes().replace(b"nclx\0\1\0\x0d", b"nclx\0\x09\0\x10"))
+    assert read(path)[0, 0].tolist() == pytest.approx([255 * (100 / 203) ** (1 / 2.4)] * 3, abs=4)

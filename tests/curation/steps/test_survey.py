@@ -12,6 +12,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.workers import FaceWork
 from tests import videos
+from tests.curation.footage.test_tags import tag
 
 SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
 
@@ -97,6 +98,30 @@ def test_a_moment_that_breaks_a_rule_costs_only_the_windows_that_show_it(decide,
     found = spans(decide(write(tmp_path, frames), "window.min_frames=49"))
     assert len(found) == 2
     assert all(min(last, 74 / 12) - max(first, 50 / 12) <= 0.3 * 4 + 0.1 for first, last in found)
+
+
+@pytest.mark.parametrize(
+    ("spoil", "rule"),
+    [
+        (lambda frames: np.rot90(frames, 1, (1, 2)), "sideways"),
+        (lambda frames: np.rot90(frames, 2, (1, 2)), "sideways"),
+        (lambda frames: frames[..., ::-1], "swapped_colours"),
+        (lambda frames: frames * (0.3, 0.6, 1), "face_too_small"),  # blue light
+        (lambda frames: frames[..., [1, 1, 1]], "face_too_small"),
+    ],
+)
+def test_a_fault_of_the_whole_picture_comes_before_other_reasons(decide, man, tmp_path, spoil, rule):
+    path = write(tmp_path, spoil(talking(man, 3)).astype(np.uint8))
+    ((decision, _),) = decide(path, "video.vet=true", "character.min_face_px=999")
+    assert {each.rule for each in decision.stretches} == {rule}
+
+
+def test_tags_count_only_where_they_are_asked_for(decide, tmp_path):
+    path = tag(write(tmp_path, np.zeros((12, 48, 64, 3), np.uint8)), {"com.android.capture.fps": "120"})
+    assert [decide(path, f"video.vet={vet}")[0][0].outcome.rule for vet in (True, False)] == [
+        "slow_motion",
+        "too_short",
+    ]
 
 
 def test_a_recording_that_stalls_on_a_slide_loses_only_that(decide, man, tmp_path):
