@@ -61,6 +61,7 @@ curate:
     max_unfixed_ms: 120          # default none
   listing:
     all_shapes: true             # default false; archives, playlists and videos without a suffix
+    as_shown: true               # default false; no hidden files, zips in any language, videos in Parquet
   beside:
     captions: true               # default false; a text file with a video's name is its caption
     metadata: true               # default false; so is what metadata.csv, JSON or a column such as prompt says

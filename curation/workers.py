@@ -32,8 +32,9 @@ from faceloom.curation._self_test import check_video
 from faceloom.curation._worker_memory import face_pool
 from faceloom.curation.config import ClipPoolConfig, CurationConfig
 from faceloom.curation.footage._audio_file import UnpairedError, has_only_audio
-from faceloom.curation.footage.video import NoVideoStreamError, Probe
+from faceloom.curation.footage.video import NotFootageError, NoVideoStreamError, Probe
 from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest._finding.photos import has_animation
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.model_files import face_weights
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
@@ -43,6 +44,7 @@ from faceloom.runtime._placing import place
 from faceloom.runtime.failures import _raise_if_of_machine, message_of
 from faceloom.runtime.memory_limit import limit_memory, resident_mib
 from faceloom.shards._format.analysis import Tables
+from faceloom.storage._file_kinds import ANIMATED
 from faceloom.storage._outage import OutageError
 from faceloom.storage.transfers import attempts
 from faceloom.weights.models import model_path
@@ -160,6 +162,8 @@ class FaceWork:
                 with suppress(FetchError):  # it is raised again if the audio is needed
                     checksum = self._sources.add_audio_checksum(clip, checksum, clock)
                 probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
+                if probed._photo and config.listing.as_shown and has_animation(probed.path):
+                    raise NotFootageError(f"{path} {ANIMATED}")
                 if config.video.piece_s:
                     refuse_long(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)

@@ -23,12 +23,13 @@ from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.footage._composite.sources import assemble
 from faceloom.curation.footage._photo_file import probe_photo
 from faceloom.curation.footage.video import NotAFileError, Probe, UnreadableVideoError, VideoError, probe
-from faceloom.curation.manifest._finding.unsuffixed import has_video_content
+from faceloom.curation.manifest._finding.unsuffixed import read_head
 from faceloom.curation.manifest.clips import Clip
 from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.entries import ArchiveError
+from faceloom.storage._file_kinds import VIDEO_HEAD, explain_stand_in
 from faceloom.storage._shared_copies import shared_copy
 from faceloom.storage.location import _is_url, is_remote, location
 from faceloom.storage.storage_errors import scrubbed
@@ -207,7 +208,9 @@ class _Sources:
         if version is None:
             return probe(path)  # names the cause
         if self._probed is None or self._probed[0] != (version, salvage):
-            as_photo = photos and is_photo(path) and not has_video_content(path)
+            as_photo = (
+                photos and is_photo(path) and not (VIDEO_HEAD.match(head := read_head(path)) or explain_stand_in(head))
+            )
             self._probed = (version, salvage), probe_photo(path) if as_photo else probe(path, salvage=salvage)
         return self._probed[1]
 

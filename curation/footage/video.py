@@ -39,6 +39,7 @@ from faceloom.curation.footage.containers import (
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.curation.footage.frame_skipping import SPARING_CODEC, _decode_chosen
 from faceloom.curation.footage.seeking import SAME_INSTANT_S, frames_from
+from faceloom.storage._file_kinds import ANIMATED, HEAD_BYTES, explain_stand_in, is_animated
 
 
 class VideoConfig(Section):
@@ -81,6 +82,10 @@ class NotAFileError(VideoError):
 
 class EmptyFileError(VideoError):
     """The file has zero bytes."""
+
+
+class NotFootageError(VideoError):
+    """The file is a pointer, an error page or an animated picture. Trying again does not help."""
 
 
 class NoVideoStreamError(VideoError):
@@ -218,8 +223,8 @@ def _opened(path: str, *, decode: bool = True, salvage: bool = False) -> Iterato
         status = file.stat()
         if not stat.S_ISREG(status.st_mode):
             raise NotAFileError(f"{path} is not a regular file; remove it from the manifest")
-        with file.open("rb"):
-            pass
+        with file.open("rb") as opened:
+            head = opened.read(HEAD_BYTES)
     except FileNotFoundError:
         raise NotAFileError(f"{path} does not exist; restore the file or remove it from the manifest") from None
     except PermissionError:
@@ -230,6 +235,8 @@ def _opened(path: str, *, decode: bool = True, salvage: bool = False) -> Iterato
         ) from None
     if status.st_size == 0:
         raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
+    if told := ANIMATED if is_animated(head) and head.startswith((b"RIFF", b"\x89PNG")) else explain_stand_in(head):
+        raise NotFootageError(f"{path} {told}")
     try:
         container = open_footage(path, decode=decode, salvage=salvage)
     except av.ArgumentError:

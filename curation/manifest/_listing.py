@@ -10,6 +10,9 @@ class ListingConfig(Section):
 
     all_shapes: bool = False
     """Whether archives, HLS playlists, videos without a suffix and captions in a sibling folder are read."""
+    as_shown: bool = Field(False, exclude_if=lambda as_shown: not as_shown)
+    """Whether hidden files and animated pictures are left out, names in zips are read in their own language, and Parquet
+    files and folders named like videos are entered."""
     frames_fps: float | None = Field(None, ge=1, le=1000)
     """The frame rate at which folders of numbered frames are read as videos. Without one, they are not read."""
 

@@ -15,10 +15,11 @@ from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unicodedata import normalize
 
 from faceloom.curation.manifest._finding.answers import Answers
 from faceloom.curation.manifest._finding.key_ranges import Keys
-from faceloom.curation.manifest._listing import PLAIN
+from faceloom.curation.manifest._listing import PLAIN, ListingConfig
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.runtime._tasks import is_connected, map_tasks
@@ -46,7 +47,7 @@ _CLUSTER_ARCHIVES, _CLUSTER_BYTES, _CLUSTER_SCOUTS = 64, 4 << 30, 64
 """From so many on, a cluster does the work."""
 _LARGE_SHARE = 1 / 4
 """In one task, a remote tar with more of all bytes would hold up the others. Its scouts get the tasks instead."""
-_COMPRESSED = re.compile(r"\.(?:zip|t?gz)[^/]*$", re.IGNORECASE)
+_COMPRESSED = re.compile(r"\.(?:zip|t?gz|parquet)[^/]*$", re.IGNORECASE)
 _S3 = ("s3://", "s3a://")
 _NOT_AS_LISTED = re.compile(r"[^:]/\.{0,2}/|[?#]")
 
@@ -98,12 +99,16 @@ class Survey:
         self.playlists: dict[str, Stamp] = {}
         self.problems: dict[str, dict[str, str]] = {}
         """For each opened archive, the members that cannot be read, with the reasons. The name "" is the archive."""
+        self.tops: dict[tuple[str, bool], str] = {}
+        self._spelled: dict[str, bool] = {}
+        """A zip's member may have two paths, and both are found. Each is walked with this value of ``as_shown``."""
+        self._composed: dict[str, dict[str, str]] = {}
         self._folders: dict[str, Folder | None] = {}
         self._walked: set[str] = set()
         self._listed_below: Counter[str] = Counter()
         self._files_below: Counter[str] = Counter()
 
-    def walk(self, root: str) -> Iterator[tuple[str, list[str]]]:
+    def walk(self, root: str, listing: ListingConfig = PLAIN) -> Iterator[tuple[str, list[str]]]:
         """``root`` and each folder below it, with its files. It is remote or in an archive. Raises ``OSError``."""
         if inside := split_member(root):
             self.open_archives([inside[0]])
@@ -113,7 +118,24 @@ class Survey:
         while waiting:
             if folder := self._folders.get(path := waiting.pop()):
                 waiting += (f"{path}/{name}" for name in sorted(folder.folders, reverse=True))
-                yield path, folder.names
+                own = (name for name in folder.names if self._spelled.get(f"{path}/{name}") in (None, listing.as_shown))
+                yield path, [*own] if self._spelled else folder.names
+
+    def respell(self, path: str) -> str:
+        """``path`` with each part in the Unicode form in which it is stored, as far as it exists."""
+        above, slash, name = path.rpartition("/")
+        if not slash or normalize("NFC", path) == normalize("NFD", path):
+            return path
+        above, stem = self.respell(above), name.removesuffix("!")
+        if not name.isascii() and above not in self._composed:
+            folder = self.list_folder(above or "/") or Folder()
+            names = {each: each for each in (*folder.names, *folder.folders) if not each.isascii()}
+            self._composed[above] = {normalize("NFC", each): each for each in names} | names
+        stored = self._composed.get(above, {})
+        for part in (name, stem):
+            if found := stored.get(part) or stored.get(normalize("NFC", part)):
+                return f"{above}/{found}{name.removeprefix(part)}"
+        return f"{above}/{name}"
 
     def open_archives(self, archives: Iterable[str]) -> None:
         """List the members of those that are not known yet."""
@@ -122,7 +144,9 @@ class Survey:
             if isinstance(answer, OSError):
                 self.problems[archive] = {"": f"cannot be read ({answer.strerror or answer})"}
             else:
-                files, self.problems[archive] = answer
+                files, self.problems[archive], *renamed = answer
+                for name, former in renamed:
+                    self._spelled |= {f"{archive}!/{former}": False, f"{archive}!/{name}": True}
                 self._add_tree(f"{archive}!", files)
 
     def open_archives_of(self, paths: Iterable[str]) -> None:
@@ -308,7 +332,8 @@ def _list_folder(path: str, join: Callable[[], object]) -> Folder | None:
     return folder
 
 
-def _list_members(archive: str, spread: Spread = map_threads) -> tuple[list[tuple[str, Stamp]], dict[str, str]]:
+def _list_members(archive: str, spread: Spread = map_threads) -> list[Any]:
+    """The files with their stamps, the problems by name, and then each name that has a former one, with that."""
     index, files = read_index(archive, spread=spread), []
     problems = {"": index.problem} if index.problem else {}
     for name, size, version, problem in index.list_members():
@@ -316,4 +341,6 @@ def _list_members(archive: str, spread: Spread = map_threads) -> tuple[list[tupl
             problems[name] = problem
         else:
             files.append((name, (size, hash_version(size, version))))
-    return files, problems
+    formers = index.read_former_names()
+    files += [(formers[name], stamp) for name, stamp in files if formers.get(name)]
+    return [files, problems, *formers.items()]

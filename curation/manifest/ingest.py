@@ -18,6 +18,7 @@ from typing import IO, BinaryIO
 import numpy as np
 import pyarrow as pa
 
+from faceloom.curation.manifest._finding.archives import is_packed
 from faceloom.curation.manifest._listing import (
     ASK_FOR_FRAMES,
     ASK_FOR_PHOTOS,
@@ -28,13 +29,14 @@ from faceloom.curation.manifest._listing import (
 )
 from faceloom.curation.manifest._survey import current_survey, surveying
 from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
-from faceloom.curation.manifest.adapters.table import FOLDER, Dataset
+from faceloom.curation.manifest.adapters.table import FOLDER, LIST, Dataset
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
 from faceloom.curation.manifest.duplicates import Candidate, duplicates, file_size
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.storage import write_atomic
+from faceloom.storage._archives.names import is_parquet
 from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
@@ -90,6 +92,7 @@ def ingest(
     columns: Sequence[str] = (),
     all_shapes: bool | None = None,
     frames_fps: float | None = None,
+    as_shown: bool = True,
 ) -> Report:
     """List the clips in ``root``, the folder of ``dataset``, and write the manifest ``out``, whole or not at all.
 
@@ -99,18 +102,19 @@ def ingest(
     what the columns of a list mean: ``HEADING=MEANING``.
 
     With ``all_shapes``, archives, playlists and videos without a suffix are read too; by default only if nothing can be
-    listed without them. ``frames_fps`` is the rate at which folders of numbered frames are read.
+    listed without them. ``frames_fps`` is the rate at which folders of numbered frames are read. ``as_shown`` is the
+    setting ``listing.as_shown``.
     """
     exclusions = None if exclusions is None else location(exclusions)
     write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
     with surveying() as survey:
-        survey.listing = ListingConfig(all_shapes=bool(all_shapes), frames_fps=frames_fps)
+        survey.listing = ListingConfig(all_shapes=bool(all_shapes), as_shown=as_shown, frames_fps=frames_fps)
         try:
             return write()
         except UserError:
             if all_shapes is not None or not survey.may_hold_more or _is_pipe(location(root)):
                 raise
-        survey.listing = ListingConfig(all_shapes=True, frames_fps=frames_fps)
+        survey.listing = ListingConfig(all_shapes=True, as_shown=as_shown, frames_fps=frames_fps)
         return write()
 
 
@@ -128,6 +132,8 @@ def _ingest(
     columns: Sequence[str],
 ) -> Report:
     tally = _Tally()
+    if dataset is LIST and not columns and is_parquet(root.name) and is_packed(root, current_survey().listing):
+        dataset = FOLDER
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
     if exclusions is not None and not is_remote(out) and exclusions.resolve() == out.resolve():
         raise UserError(f"{out} cannot be both the manifest and the list of exclusions; choose another --exclusions")

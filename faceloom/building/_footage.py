@@ -9,10 +9,11 @@ from pathlib import Path
 from faceloom.curation.exports.plan import RECORD, ExportRecord
 from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._audio_files import audio_beside
+from faceloom.curation.manifest._finding.archives import is_packed
 from faceloom.curation.manifest._finding.names import is_video
 from faceloom.curation.manifest._finding.unsuffixed import has_video_content
 from faceloom.curation.manifest._listing import ASK_FOR_PHOTOS, PLAIN, ListingConfig
-from faceloom.curation.manifest._survey import surveying
+from faceloom.curation.manifest._survey import current_survey, surveying
 from faceloom.curation.manifest.adapters.entries import Entry
 from faceloom.curation.manifest.adapters.folder import entries_of_tree
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST
@@ -21,7 +22,6 @@ from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.storage import read_bytes
-from faceloom.storage._archives.names import is_archive
 from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.transfers import download
@@ -40,13 +40,13 @@ def list_footage(
     """
     if not footage.exists():
         raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
-    if not footage.is_file() or is_archive(footage.name):
+    if not footage.is_file() or is_packed(footage, listing):
         kind = _FOLDER
     elif is_photo(footage.name):
         if not photos:
             raise UserError(f"{footage}: {ASK_FOR_PHOTOS}")
         kind = _VIDEO
-    elif not is_list(footage):
+    elif not is_list(footage, listing):
         kind = _VIDEO
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -61,14 +61,21 @@ def list_footage(
     with surveying() as survey:
         survey.photos = photos and kind is _FOLDER
         report = ingest(
-            kind, footage, manifest, columns=columns, all_shapes=listing.all_shapes, frames_fps=listing.frames_fps
+            kind,
+            footage,
+            manifest,
+            columns=columns,
+            all_shapes=listing.all_shapes,
+            frames_fps=listing.frames_fps,
+            as_shown=listing.as_shown,
         )
     return list(report.warning_lines())
 
 
-def is_list(footage: Path) -> bool:
+def is_list(footage: Path, listing: ListingConfig | None = None) -> bool:
     """Whether ``footage`` is a list of clips or a manifest."""
-    has_pictures = any(is_kind(footage.name) for is_kind in (is_archive, is_photo, is_video, is_playlist))
+    has_pictures = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
+    has_pictures = has_pictures or is_packed(footage, listing or current_survey().listing)
     return not has_pictures and footage.is_file() and not _is_unsuffixed_video(footage)
 
 

@@ -100,7 +100,14 @@ def describe_failure(result: BuildResult) -> str | None:
         )
     if result.rejected > sum(reason.clips for reason in reasons if reason.name == "duplicate"):
         return None
-    return f"every clip has failed, such as {failures[0].example}; fix the cause, and add --retry-failed"
+    remedy = "; fix the cause, and add --retry-failed" if may_retry(result) else ""
+    return f"every clip has failed, such as {failures[0].example}{remedy}"
+
+
+def may_retry(result: BuildResult) -> bool:
+    """Whether a failed clip might pass with the same file. A build notices by itself that a file was replaced."""
+    errors = {reason.name for reason in (*result.reasons, *result.photo_reasons) if reason.outcome == "failed"}
+    return bool(result.failed) and errors != {"NotFootageError"}
 
 
 def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:

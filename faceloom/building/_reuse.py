@@ -79,6 +79,8 @@ class EarlierBuild:
         savings = [("census", "skim"), ("analysis", "compact"), ("crop", "yuv")]
         if config.flow.model != "none":
             savings.append(("flow", "quick"))
+        if kept_out(self.dataset):  # its receipts name sources by their keys
+            savings.append(("listing", "as_shown"))
         return [
             f"{section}.{name}=false"
             for section, name in savings

@@ -12,7 +12,7 @@ from faceloom.building._exporting import Exported
 from faceloom.building._looks import generated_lines, squeezed_lines, uneven_lines, ungraded_lines
 from faceloom.building._remembering import remember
 from faceloom.building._request import Request
-from faceloom.building._result import BuildResult, result_of
+from faceloom.building._result import BuildResult, may_retry, result_of
 from faceloom.building._setup import Setup
 from faceloom.building._update import Updated
 from faceloom.building._variety import describe_variety
@@ -41,7 +41,7 @@ def count_yield(request: Request, exported: Exported, stills: int = 0) -> Totals
     old = table.sources.barred.filter(table.sources.replaced.among(table.sources.barred))
     of_old = [f"note: exports and training leave out {describe_barred(old)}"] if len(old) else []
     result = replace(result_of(request, exported.clips), stills=stills)
-    retry = ["note: to try the failed clips again, add --retry-failed"] if result.failed else []
+    retry = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
     return Totals(result, [*retry, *of_old, *count_drops(table), *of_tars], list(describe_variety(table)))
 
 

@@ -30,7 +30,7 @@ BAD = {
     "cut, table first.mp4": ("TruncatedVideoError", "download it again"),
     "text.mp4": ("TruncatedVideoError", "download it again"),
     "sound only.mp4": ("NoVideoStreamError", "remove it from the manifest"),
-    "folder.mp4": ("NotAFileError", "remove it from the manifest"),
+    "page.mp4": ("NotFootageError", "is a web page"),
     "gone.mp4": ("NotAFileError", "restore the file"),
     "broken link.mp4": ("NotAFileError", "restore the file"),
 }
@@ -76,7 +76,7 @@ def _make_unusual(root: Path, portrait: np.ndarray) -> None:
 def _make_bad(root: Path, man: Clip) -> None:
     (root / "zero bytes.mp4").touch()
     (root / "text.mp4").write_text("not a video\n" * 100)
-    (root / "folder.mp4").mkdir()
+    (root / "page.mp4").write_text("<html>Quota exceeded</html>")
     (root / "broken link.mp4").symlink_to(root / "nothing.mp4")
     videos.write_sound(root / "sound only.mp4", videos.clicks(SECONDS, [1.0]))
     frames = [videos.numbered(i % 40) for i in range(SECONDS * 25)]

@@ -11,7 +11,7 @@ from faceloom.curation.footage._composite.frames import order_frames
 from faceloom.curation.footage._composite.names import is_picture, is_playlist, split_rate
 from faceloom.curation.footage._composite.reading import Unusable
 from faceloom.curation.manifest._finding.contents import Contents, Place
-from faceloom.curation.manifest._finding.names import escape
+from faceloom.curation.manifest._finding.names import escape, is_hidden
 from faceloom.curation.manifest._listing import ASK_FOR_FRAMES
 from faceloom.curation.manifest._survey import MISSING, UNKNOWN, Folder, Stamp, Survey, hash_version
 from faceloom.curation.manifest.adapters.entries import LeftOut
@@ -136,7 +136,7 @@ def _list_pictures(place: Place) -> list[str]:
 
 
 def _name_playlists(place: Place) -> list[str]:
-    return [] if place.is_hidden else [name for name in place.names if is_playlist(name) and not name.startswith(".")]
+    return [] if place.is_hidden else [name for name in place.names if is_playlist(name) and not is_hidden(name)]
 
 
 def _group_below_playlists(contents: Contents) -> dict[str, list[tuple[str, Place]]]:

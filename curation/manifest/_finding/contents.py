@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
-from faceloom.curation.manifest._finding.names import escape, is_companion, is_video
+from faceloom.curation.manifest._finding.names import escape, is_companion, is_hidden, is_video
 from faceloom.curation.manifest.adapters.entries import LeftOut
 
 
@@ -20,7 +20,7 @@ class Place:
     @property
     def is_hidden(self) -> bool:
         """Whether it lies in a folder such as ``.git``."""
-        return "/." in f"/{self.prefix}"
+        return is_hidden(self.prefix)
 
     def list_videos(self) -> Iterator[tuple[str, str]]:
         """The name and the key of each source."""

@@ -3,16 +3,7 @@
 import os
 import unicodedata
 
-# fmt: off
-VIDEO_SUFFIXES = frozenset({
-    ".264", ".265", ".266", ".360", ".3g2", ".3gp", ".3gp2", ".3gpp", ".asf", ".avc", ".avi", ".dif", ".divx", ".dv",
-    ".dvr-ms", ".f4v", ".flv", ".gxf", ".h264", ".h265", ".h266", ".h26l", ".hevc", ".insv", ".ismv", ".ivf", ".m1v",
-    ".m2p", ".m2t", ".m2ts", ".m2v", ".m4v", ".mj2", ".mjpeg", ".mjpg", ".mk3d", ".mkv", ".mod", ".mov", ".mp4", ".mp4v",
-    ".mpe", ".mpeg", ".mpg", ".mqv", ".mts", ".mxf", ".nut", ".obu", ".ogm", ".ogv", ".qt", ".rm", ".rmvb", ".tod", ".tp",
-    ".trp", ".ts", ".vob", ".vro", ".vvc", ".webm", ".wmv", ".wtv", ".y4m",
-})
-"""Of the containers that curation opens (``footage/containers.py``), as cameras, recorders and FFmpeg spell them."""
-# fmt: on
+from faceloom.storage._file_kinds import is_video as is_video
 
 UNLISTED = "cannot be listed, so its videos are missing"
 _SYSTEM_FOLDERS = frozenset(
@@ -21,10 +12,9 @@ _SYSTEM_FOLDERS = frozenset(
 )
 
 
-def is_video(path: str) -> bool:
-    """Whether the name is that of a video."""
-    stem, _, suffix = path.rpartition("/")[2].rpartition(".")
-    return bool(stem) and f".{suffix.lower()}" in VIDEO_SUFFIXES
+def is_hidden(path: str) -> bool:
+    """Whether any part of a relative path begins with a dot."""
+    return path.startswith(".") or "/." in path
 
 
 def is_companion(name: str) -> bool:

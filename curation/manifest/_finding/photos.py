@@ -8,10 +8,12 @@ from statistics import median
 from faceloom.curation.footage._composite.finding import Found, find_frames
 from faceloom.curation.manifest._audio_files import UNMERGED
 from faceloom.curation.manifest._finding.contents import Contents
-from faceloom.curation.manifest._finding.names import is_video
+from faceloom.curation.manifest._finding.names import is_hidden, is_video
+from faceloom.curation.manifest._finding.unsuffixed import read_head
 from faceloom.curation.manifest._survey import Survey
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME
+from faceloom.storage._file_kinds import ANIMATED, is_animated
 
 _THUMBNAIL = "taken for a thumbnail; if it is a photo, rename or move it"
 _OF_THUMBNAILS = re.compile(r"(?:^|/)(?:thumb(?:nail)?s|thmbnl)/", re.IGNORECASE)
@@ -27,7 +29,7 @@ def add_photos(survey: Survey, contents: Contents) -> None:
     places = contents.places
     datasets = tuple(f"{at}/" for at in places if f"{at}/{LEDGER_FOLDER}" in places and RECORD_NAME in places[at].names)
     for folder, place in places.items():
-        images = {name for name in place.names if is_photo(name) and not name.startswith(".")}
+        images = {name for name in place.names if is_photo(name) and not is_hidden(name)}
         if not images or place.is_hidden or f"{folder}/".startswith(datasets):
             continue
         if f"{folder}/dataset/" in datasets:
@@ -49,6 +51,24 @@ def add_photos(survey: Survey, contents: Contents) -> None:
             else:
                 place.sources[name] = place.prefix + name
         place.remove(images)
+
+
+def drop_animated(survey: Survey, contents: Contents) -> None:
+    """Leave out the local photos that move. Remote ones would cost a request each, so a worker refuses those."""
+    paths = (
+        f"{folder}/{name}" for folder, place in contents.places.items() for name in filter(is_photo, place.sources)
+    )
+    versions = {path: survey.version(path) for path in paths if "://" not in path}
+    for path, answer in survey.answers.ask(has_animation, versions, "photo"):
+        if answer is True:
+            contents.leave_out(path, ANIMATED)
+            folder, _, name = path.rpartition("/")
+            del contents.places[folder].sources[name]
+
+
+def has_animation(path: str) -> bool:
+    """Whether the picture moves. A colour profile may precede what says so. Raises ``OSError``."""
+    return is_animated(read_head(path, 8 << 10))
 
 
 def _is_thumbnail(name: str, names: set[str], videos: set[str]) -> bool:

@@ -9,16 +9,9 @@ from faceloom.curation.manifest._finding.contents import Contents
 from faceloom.curation.manifest._survey import Survey
 from faceloom.shards._format.storage import read_range
 from faceloom.storage._archives.names import is_archive
+from faceloom.storage._file_kinds import HEAD_BYTES, VIDEO_HEAD
 from faceloom.storage.location import _is_url, location
 
-_HEAD_BYTES = 1024
-_VIDEO = re.compile(
-    rb"\0...ftyp(?!M4[ABP] |hei[cxms]|m[is]f1|avi[fs]|crx )|\0...(?:moov|wide|free|skip)|....mdat"  # MP4 and QuickTime
-    rb"|\x1a\x45\xdf\xa3|RIFF....AVI |FLV\x01|\0\0\x01[\xba\xb3]|OggS.{24,400}\x80theora"
-    rb"|\x30\x26\xb2\x75\x8e\x66|\x06\x0e\x2b\x34\x02\x05|YUV4MPEG2 |DKIF\0"  # ASF, MXF, Y4M and IVF
-    rb"|(?=.*\0)(?:(?:G.{187}){5}|(?:....G.{187}){5})",  # transport streams
-    re.DOTALL,
-)
 _HASH = re.compile(r"[0-9a-fA-F-]+")
 _SAMPLED, _MOST_READ = 64, 1000
 _CLUSTER_FILES = 16_384
@@ -26,8 +19,13 @@ _CLUSTER_FILES = 16_384
 
 def has_video_content(path: str) -> bool:
     """Whether the file begins as a video does. Raises ``OSError``."""
+    return VIDEO_HEAD.match(read_head(path)) is not None
+
+
+def read_head(path: str, count: int = HEAD_BYTES) -> bytes:
+    """The first bytes of a file; none of anything else. Raises ``OSError``."""
     can_be_read = _is_url(path) or os.path.isfile(path)  # noqa: PTH113 - a pipe would wait forever
-    return can_be_read and _VIDEO.match(read_range(location(path), 0, _HEAD_BYTES)) is not None
+    return read_range(location(path), 0, count) if can_be_read else b""
 
 
 def find_unsuffixed(survey: Survey, contents: Contents) -> dict[str, list[str]]:

@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from faceloom.curation.footage._composite.names import is_playlist
-from faceloom.curation.manifest._finding.archives import find_archives, find_top
+from faceloom.curation.manifest._finding.archives import find_archives, find_parquets, find_top
 from faceloom.curation.manifest._finding.contents import Contents, Place
-from faceloom.curation.manifest._finding.names import UNLISTED, is_companion, is_system_folder, is_video
+from faceloom.curation.manifest._finding.hidden import drop_hidden
+from faceloom.curation.manifest._finding.names import UNLISTED, is_companion, is_hidden, is_system_folder, is_video
 from faceloom.curation.manifest._finding.unpacked import drop_unpacked
 from faceloom.curation.manifest._finding.unsuffixed import find_unsuffixed
 from faceloom.curation.manifest._listing import ASK_FOR_SHAPES, ListingConfig
@@ -31,24 +32,34 @@ def skip_none(_name: str) -> bool:
 def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip = skip_none) -> Contents:
     """What lies below the absolute ``root``, which may be ``ARCHIVE!``. Raises ``OSError`` if remote storage fails."""
     root = root.rstrip("/")
-    if (known := (root, listing.all_shapes, listing.frames_fps, survey.photos, skip)) in survey.contents:
+    if (
+        known := (root, listing.all_shapes, listing.frames_fps, listing.as_shown, survey.photos, skip)
+    ) in survey.contents:
         return survey.contents[known]
     contents, inside = Contents(root), split_member(root)
     if inside and not inside[1]:
-        _add_archive(survey, contents, inside[0], "", skip)
+        _add_archive(survey, contents, inside[0], "", skip, listing)
     elif _is_url(root):
-        _add_listed(survey, contents, root, "", skip)
+        _add_listed(survey, contents, root, "", skip, listing)
     else:
-        contents.places = dict(counting(_walk_local(contents, skip), None, "folder"))
+        contents.places = dict(counting(_walk_local(contents, skip, listing), None, "folder"))
     archives = find_archives(contents)
+    if listing.as_shown:
+        drop_hidden(contents, photos=survey.photos)
+        archives += find_parquets(survey, contents)
     if all_shapes := listing.all_shapes or inside is not None:
         archives = [path for path in archives if not skip(name_stem(path.rpartition("/")[2]))]
         survey.open_archives(archives)
-        for place in contents.places.values():
-            place.remove(set(filter(is_archive, place.names)))
+        opened = set(archives)
+        for folder, place in contents.places.items():
+            place.remove({name for name in place.names if is_archive(name) or f"{folder}/{name}" in opened})
         for archive in archives:
             folder, _, name = archive.rpartition("/")
-            _add_archive(survey, contents, archive, f"{contents.places[folder].prefix}{name_stem(name)}/", skip)
+            _add_archive(
+                survey, contents, archive, f"{contents.places[folder].prefix}{name_stem(name)}/", skip, listing
+            )
+        if archives and listing.as_shown:
+            drop_hidden(contents, photos=survey.photos)
     playlists = 0
     if any(is_playlist(name) or is_photo(name) for place in contents.places.values() for name in place.names):
         from faceloom.curation.manifest._finding import composites, photos  # loads FFmpeg
@@ -59,6 +70,8 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
         if listing.frames_fps is not None:
             composites.add_frames(contents, listing.frames_fps, names_refused=not survey.photos)
         photos.add_photos(survey, contents)
+        if listing.as_shown:
+            photos.drop_animated(survey, contents)
         if listing.frames_fps is None:
             composites.note_frames(contents)
     unsuffixed = find_unsuffixed(survey, contents)
@@ -81,15 +94,22 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
     return contents
 
 
-def _add_archive(survey: Survey, contents: Contents, archive: str, prefix: str, skip: Skip) -> None:
-    _add_listed(survey, contents, find_top(survey, archive), prefix, skip)
+def _add_archive(
+    survey: Survey, contents: Contents, archive: str, prefix: str, skip: Skip, listing: ListingConfig
+) -> None:
+    top = find_top(survey, archive, listing)
+    _add_listed(survey, contents, top, prefix, skip, listing)
+    for folder, names in survey.walk(f"{archive}!", listing) if listing.as_shown and top != f"{archive}!" else ():
+        inside = f"{folder}/".removeprefix(f"{archive}!/")
+        if names and (not inside or inside.startswith(".")):  # hidden beside the top, and to be named
+            contents.places[folder] = Place(prefix + inside, names)
     for name, problem in survey.problems[archive].items():
         if not any(is_system_folder(part) or is_companion(part) for part in name.split("/")):
             contents.leave_out(f"{archive}!/{name}" if name else archive, problem)
 
 
-def _add_listed(survey: Survey, contents: Contents, top: str, prefix: str, skip: Skip) -> None:
-    for folder, names in survey.walk(top):
+def _add_listed(survey: Survey, contents: Contents, top: str, prefix: str, skip: Skip, listing: ListingConfig) -> None:
+    for folder, names in survey.walk(top, listing):
         parts = folder[len(top) :].split("/")[1:]
         if any(map(is_system_folder, parts[:-1])) or any(map(skip, parts)):
             continue
@@ -99,12 +119,12 @@ def _add_listed(survey: Survey, contents: Contents, top: str, prefix: str, skip:
             contents.places[folder] = Place(prefix + "/".join([*parts, ""]), names)
 
 
-def _walk_local(contents: Contents, skip: Skip) -> Iterator[tuple[str, Place]]:
-    """Anything with a video's name counts as a file. Linked folders come last."""
+def _walk_local(contents: Contents, skip: Skip, listing: ListingConfig) -> Iterator[tuple[str, Place]]:
+    """Linked folders come last, and with ``as_shown`` hidden ones after them, since a link may show one."""
     walked: set[tuple[int, int]] = set()
-    prefixes, links = [""], deque[str]()
-    while prefixes or links:
-        place = Place(prefixes.pop() if prefixes else links.popleft(), [])
+    prefixes, links, hidden = [""], deque[str](), deque[str]()
+    while prefixes or links or hidden:
+        place = Place(prefixes.pop() if prefixes else (links or hidden).popleft(), [])
         folder = f"{contents.root}/{place.prefix}"
         try:
             status = Path(folder).stat()
@@ -114,13 +134,22 @@ def _walk_local(contents: Contents, skip: Skip) -> Iterator[tuple[str, Place]]:
             with os.scandir(Path(folder)) as listed:
                 entries = sorted(listed, key=lambda entry: entry.name)
             for entry in entries:
-                if is_video(entry.name) or not entry.is_dir():
+                if not _is_folder(entry, listing):
                     place.names.append(entry.name)
                 elif is_system_folder(entry.name):
                     contents.leave_out(f"{folder}{entry.name}/", _SYSTEM_FOLDER)
+                elif listing.as_shown and is_hidden(entry.name):
+                    hidden.append(f"{place.prefix}{entry.name}/")
                 elif not skip(entry.name):
                     (links if entry.is_symlink() else prefixes).append(f"{place.prefix}{entry.name}/")
         except OSError as error:
             contents.leave_out(folder[:-1], f"{UNLISTED} ({error.strerror})")
         if place.names:
             yield folder[:-1], place
+
+
+def _is_folder(entry: os.DirEntry[str], listing: ListingConfig) -> bool:
+    if not is_video(entry.name):
+        return entry.is_dir()
+    # A bad link fails later, under its own name.
+    return listing.as_shown and (os.path.isdir(entry) if entry.is_symlink() else entry.is_dir())  # noqa: PTH112

@@ -19,7 +19,7 @@ from faceloom.curation.manifest._survey import MISSING, Folder, current_survey
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.tree import absolute
 from faceloom.storage._archives.names import is_archive, split_member
-from faceloom.storage.location import _is_url
+from faceloom.storage.location import _is_url, location
 
 _OF_TABLES = re.compile(
     r"(?:.*[_-])?(?:csvs?|annotations?|meta|metadata|labels?|lists?|splits?)|data|train|test|val|valid|validation",
@@ -70,6 +70,11 @@ class Elsewhere:
     def find(self, path: Path) -> str | None:
         """Where the file lies that a row calls ``path``. Raises ``ValueError`` if there are several."""
         text = str(path)
+        may_differ = self._survey.listing.as_shown and not text.isascii() and (self._searches or "://" not in text)
+        if may_differ and self._survey.stamp(text)[0] == MISSING:
+            stored = self._survey.respell(text)
+            if self._survey.stamp(stored)[0] >= 0:
+                text, path = stored, location(stored)
         if is_remote := _is_url(text):
             if not self._searches or self._survey.stamp(text)[0] != MISSING:
                 return text

@@ -1,7 +1,7 @@
 """Any folder of videos: one clip per file, whatever its state.
 
-Nothing with the name of a video is left out here, unless it is the audio of a download. A directory, or an empty or broken
-file, fails later under its own name, in the ledger, where it is counted.
+Nothing with the name of a video is left out here, unless it is hidden or the audio of a download. An empty or broken
+file fails later under its own name, in the ledger, where it is counted.
 """
 
 from collections.abc import Iterator

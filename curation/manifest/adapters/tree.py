@@ -9,15 +9,16 @@ from functools import cached_property
 from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import is_audio
+from faceloom.curation.manifest._finding.archives import is_packed
 from faceloom.curation.manifest._finding.names import UNLISTED, compose, escape, is_video
-from faceloom.curation.manifest._finding.names import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from faceloom.curation.manifest._finding.names import is_companion as is_companion
 from faceloom.curation.manifest._finding.walking import skip_none, walk_footage
 from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text
-from faceloom.storage._archives.names import is_archive, split_member
+from faceloom.storage._archives.names import split_member
+from faceloom.storage._file_kinds import VIDEO_SUFFIXES as VIDEO_SUFFIXES
 from faceloom.storage.location import is_remote, location
 
 YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
@@ -82,7 +83,8 @@ def folder_of(root: Path) -> Path:
 
 def _open_folder(root: Path) -> Path:
     """As :func:`folder_of`, but an archive gives its top folder."""
-    return location(f"{absolute(root)}!") if is_archive(root.name) and root.is_file() else folder_of(root)
+    is_file = is_packed(root, current_survey().listing) and root.is_file()
+    return location(f"{absolute(root)}!") if is_file else folder_of(root)
 
 
 def read_tree(

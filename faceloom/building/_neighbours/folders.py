@@ -8,12 +8,12 @@ from pathlib import Path
 
 from faceloom.curation.footage._composite.names import split_rate
 from faceloom.curation.manifest._audio_files import UNMERGED
+from faceloom.curation.manifest._finding.archives import is_packed
 from faceloom.curation.manifest._finding.names import compose, escape, is_companion, is_video
 from faceloom.curation.manifest._finding.walking import walk_footage
 from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._survey import current_survey
 from faceloom.curation.manifest.adapters.tree import absolute
-from faceloom.storage._archives.names import is_archive
 from faceloom.storage.location import is_remote, location
 from faceloom.storage.transfers import current, read_bytes
 
@@ -44,7 +44,7 @@ class Folders:
         self._listed: dict[str, Sequence[str]] = {}
         self._usual: dict[str, list[str]] = {}
         """The sorted names that are just a video's stem and a kind. In ``_named``, millions would take gigabytes."""
-        if not (is_file := footage.is_file()) or is_archive(footage.name):
+        if not (is_file := footage.is_file()) or is_packed(footage, listing):
             contents = walk_footage(self.survey, f"{absolute(footage)}{'!' * is_file}", listing)
             self.root = contents.root
             for folder, place in contents.places.items():

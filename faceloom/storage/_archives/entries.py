@@ -42,9 +42,11 @@ class Entry(NamedTuple):
     packed: int = 0
     """Its size in the archive; in a .tgz, where it ends in the file."""
     method: int = 0
-    """How a zip compresses it."""
+    """How a zip or Parquet compresses it."""
     crc: int = 0
     """CRC-32 of its content; in a plain tar, of its header."""
     problem: str | None = None
     content: bytes | None = None
     """Of a small member that would be costly to reach again."""
+    skip: int = 0
+    """In Parquet, ``start`` is where unpacking begins, and so many unpacked bytes precede the member."""

@@ -43,7 +43,7 @@ class Member(NamedTuple):
 
 
 class Index:
-    """One version of an archive. ``kind`` is zip, tar or tgz; ``problem`` says why some or all members are not listed."""
+    """One version of an archive. ``kind`` is zip, tar, tgz or parquet; ``problem`` says why members are not listed."""
 
     def __init__(self, archive: str, parts: Parts, spread: Spread = map_threads) -> None:
         self.archive, self.parts = archive, parts
@@ -66,8 +66,15 @@ class Index:
         return Member(entry.name, entry.size, version, entry.problem)
 
     def find(self, name: str) -> Entry | None:
-        """The entry of the file ``name``, if there is one."""
-        return next((Entry(*row) for row in self._ask("SELECT * FROM entries WHERE name = ?", name)), None)
+        """The entry of the file ``name``, if there is one. Its former name will do."""
+        query = (
+            "SELECT * FROM entries WHERE name IN (?, (SELECT name FROM formers WHERE former = ?)) ORDER BY name != ?"
+        )
+        return next((Entry(*row) for row in self._ask(query, name, name, name)), None)
+
+    def read_former_names(self) -> dict[str, str]:
+        """Name → the garbled one that released versions gave a zip's member, and begun builds have; "" if they missed it."""
+        return dict(self._ask("SELECT name, coalesce(former, '') FROM formers ORDER BY name"))
 
     def require(self, name: str) -> Entry:
         """The entry of a file that can be read. Raises :class:`ArchiveError` or ``FileNotFoundError``."""

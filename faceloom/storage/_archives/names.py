@@ -25,6 +25,11 @@ def is_archive(name: str) -> bool:
     return bool(_WHOLE.search(end := name[-32:]) or _PART.search(end))
 
 
+def is_parquet(name: str) -> bool:
+    """Whether the name is that of a Parquet file, which is an archive if it holds videos."""
+    return name[-8:].lower() == ".parquet"
+
+
 def is_later_part(name: str, siblings: Container[str]) -> bool:
     """Whether the file continues one of its ``siblings``, and is read through the first part. Takes names or paths."""
     if re.search(r"\.z\d\d\Z", name):
@@ -64,7 +69,7 @@ def name_part(name: str, step: int) -> str | None:
 
 def name_stem(name: str) -> str:
     """The name of an archive without its suffix and its part."""
-    return _WHOLE.sub("", _PART.sub("", name))
+    return name[:-8] if is_parquet(name) else _WHOLE.sub("", _PART.sub("", name))
 
 
 def split_member(path: str) -> tuple[str, str] | None:
@@ -72,7 +77,7 @@ def split_member(path: str) -> tuple[str, str] | None:
     for mark in _MARK.finditer(path) if "!" in path else ():
         archive = path[: mark.start()]
         local = f"{archive.removeprefix('file://')}!"
-        if is_archive(archive) and ("://" in local or not os.path.isdir(local)):  # noqa: PTH112 - never raises
+        if (is_archive(archive) or is_parquet(archive)) and ("://" in local or not os.path.isdir(local)):  # noqa: PTH112 - never raises
             return archive, path[mark.end() :]
     return None
 

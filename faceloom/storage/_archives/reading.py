@@ -50,7 +50,7 @@ class MemberFile(io.RawIOBase):
         self._start = 0
         self._head = b""  # a demuxer comes back to it
         self._unpacked: IO[bytes] | None = None
-        if entry.method or index.kind == "tgz" or entry.size <= NEAR_BYTES:
+        if entry.method or entry.content or index.kind == "tgz" or entry.size <= NEAR_BYTES:
             self._unpacked = tempfile.SpooledTemporaryFile(8 * CHUNK_BYTES, dir=current().config.scratch)  # noqa: SIM115
 
     def count_unpacked(self) -> int:
@@ -103,6 +103,10 @@ class MemberFile(io.RawIOBase):
 def _read_unchecked(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
     if entry.content is not None:
         return iter([entry.content])
+    if index.kind == "parquet":
+        from faceloom.storage._archives.page_cache import read_video  # loads PyArrow
+
+        return read_video(index, entry, first)
     stream: Cursor | Inflater
     if index.kind == "tgz":
         stream = Inflater(index.parts, index.find_point(entry.start + BLOCKSIZE), entry.packed)
@@ -117,6 +121,8 @@ def _read_unchecked(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
 
 def _enter(index: Index, entry: Entry, first: int) -> Cursor:
     """A cursor behind the member's header. One request gets the header and ``first`` more bytes."""
+    if index.kind == "parquet":
+        return Cursor(index.parts, entry.start + entry.skip, entry.start + entry.packed, first)
     header = BLOCKSIZE if index.kind == "tar" else _USUAL_HEADER_BYTES + len(entry.name.encode())
     cursor = Cursor(index.parts, entry.start, entry.start + header + entry.packed, header + first)
     if index.kind == "zip":

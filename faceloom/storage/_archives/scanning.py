@@ -7,15 +7,17 @@ from contextlib import closing, suppress
 from pathlib import Path
 from tarfile import BLOCKSIZE
 
+from faceloom.storage._archives.code_pages import decode_in, guess_code_page
 from faceloom.storage._archives.entries import EXPANDS, MOST_MEMBERS, Entry, FormatError
 from faceloom.storage._archives.gzips import Inflater, Point
-from faceloom.storage._archives.names import is_archive, name_part
+from faceloom.storage._archives.names import clean_name, is_archive, is_parquet, name_part
 from faceloom.storage._archives.parts import Cursor, Parts
 from faceloom.storage._archives.scouting import ScoutedCursor, Spread
 from faceloom.storage._archives.tars import parse_header, scan_tar
-from faceloom.storage._archives.zips import HEADER, SPANNED, scan_zip
+from faceloom.storage._archives.zips import HEADER, SPANNED, Unnamed, scan_zip
+from faceloom.storage._file_kinds import explain_stand_in
 
-FORMAT = 2
+FORMAT = 3
 """Raise it whenever an archive would get another index."""
 NESTED = "is an archive inside an archive; unpack the outer one first"
 _UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
@@ -25,8 +27,11 @@ _SCHEMA = f"""
     PRAGMA synchronous = OFF;
     CREATE TABLE archive (kind, problem);
     CREATE TABLE entries ({", ".join(Entry._fields)}, PRIMARY KEY (name));
+    CREATE TABLE formers (name PRIMARY KEY, former UNIQUE);
+    CREATE TEMP TABLE unnamed (raw, {", ".join(Entry._fields)});
     CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
 """
+_VALUES = ", ".join("?" * len(Entry._fields))
 _OVERLAP = """
     SELECT 1 FROM (
         SELECT start + packed + ? AS stop, lead(start) OVER (ORDER BY start) AS next FROM entries WHERE problem IS NULL
@@ -41,9 +46,6 @@ _REFUSED = {
     b"\x5d\0\0": _COMPRESSED.format("lzma"),
     b"\x28\xb5\x2f\xfd": _COMPRESSED.format("zstd"),
     b"\x04\x22\x4d\x18": _COMPRESSED.format("lz4"),
-    b"version https://git-lfs": "is only a Git LFS pointer; get the archive with: git lfs pull",
-    b"<!": "is a web page, not an archive; download it again",
-    b"<html": "is a web page, not an archive; download it again",
 }
 
 
@@ -58,6 +60,7 @@ def write_index(parts: Parts, file: Path, spread: Spread) -> None:
             _scan(parts, kind, index, spread)
         except FormatError as error:
             problem = str(error)
+        _name_members(index)
         if kind == "zip" and index.execute(_OVERLAP, [HEADER.size]).fetchone():
             index.execute("DELETE FROM entries")
             problem = "has members that overlap, so it is damaged or made to expand without end; download it again"
@@ -76,6 +79,10 @@ def _find_kind(parts: Parts) -> str:
     for magic, problem in _REFUSED.items():
         if head.startswith(magic):
             raise FormatError(problem)
+    if told := explain_stand_in(head):
+        raise FormatError(told)
+    if is_parquet(name):
+        return "parquet"
     if head.startswith(b"PK"):
         return "zip"
     end = parts.read(parts.size - 22, parts.size)
@@ -91,6 +98,11 @@ def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) ->
         row = index.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
         return Entry(*row) if row else None
 
+    if kind == "parquet":
+        from faceloom.storage._archives.parquets import scan_parquet  # loads PyArrow
+
+        _insert(index, scan_parquet(parts))
+        return
     if kind != "tgz":
         cursor = ScoutedCursor(parts, spread) if parts.are_remote else Cursor(parts)
         _insert(index, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find))
@@ -108,17 +120,30 @@ def _scan(parts: Parts, kind: str, index: sqlite3.Connection, spread: Spread) ->
         raise
 
 
-def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point]) -> None:
+def _insert(index: sqlite3.Connection, found: Iterator[Entry | Point | Unnamed]) -> None:
     members = length = 0
     for each in found:
         if isinstance(each, Point):
             index.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", each)
             continue
-        members, length = members + 1, length + len(each.name) + len(each.content or b"")
+        members += 1
+        length += len(each.raw) if isinstance(each, Unnamed) else len(each.name) + len(each.content or b"")
         if members > MOST_MEMBERS or length > _TEXT_BYTES:
             raise FormatError("has too many members for one index; pack them into several archives")
-        if each.name:  # of two members with one name the later counts, as it does after unpacking
-            index.execute("REPLACE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?)", _judge_name(each))
+        if isinstance(each, Unnamed):
+            index.execute(f"INSERT INTO unnamed VALUES (?, {_VALUES})", (each.raw, *each.entry))  # noqa: S608
+        elif each.name:  # of two members with one name the later counts, as it does after unpacking
+            index.execute(f"REPLACE INTO entries VALUES ({_VALUES})", _judge_name(each))  # noqa: S608
+
+
+def _name_members(index: sqlite3.Connection) -> None:
+    page = guess_code_page(raw for (raw,) in index.execute("SELECT raw FROM unnamed LIMIT 10000"))
+    for raw, former, *rest in index.execute("SELECT * FROM unnamed"):
+        if not (text := decode_in(raw, page)).endswith(("/", "\\")):
+            _insert(index, iter([Entry(name := clean_name(text), *rest)]))
+            if name != former:
+                index.execute("UPDATE formers SET former = NULL WHERE former = ?", [former])
+                index.execute("REPLACE INTO formers VALUES (?, ?)", (name, former or None))
 
 
 def _judge_name(entry: Entry) -> Entry:

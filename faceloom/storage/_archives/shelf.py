@@ -64,4 +64,4 @@ def take_from_shelf(index: Index, entry: Entry, local: Path) -> bool:
 
 
 def _name(index: Index, entry: Entry) -> str:
-    return f"{index.key}-{entry.start}"
+    return f"{index.key}-{entry.start}-{entry.skip}"

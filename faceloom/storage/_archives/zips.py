@@ -10,8 +10,9 @@ import struct
 import zipfile
 import zlib
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
+from faceloom.storage._archives.code_pages import STANDARD
 from faceloom.storage._archives.entries import (
     CHUNK_BYTES,
     DAMAGED,
@@ -29,7 +30,7 @@ SPANNED = "is a zip that spans several files (.z01, .z02, …); join them with: 
 HEADER = struct.Struct("<4s22xHH")
 _END, _END_64 = struct.Struct("<4xH6xLL2x"), struct.Struct("<16xL20xQQ20x")
 _RECORD = struct.Struct("<4s4xHH4xLLLHHH4xLL")
-_WRAP = 1 << 32
+_WRAP, _UTF8_FLAG = 1 << 32, 1 << 11
 _ZIP64_FIELD, _UNICODE_FIELD = 0x0001, 0x7075
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
 _OTHER_METHODS = {9: "Deflate64", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
@@ -38,13 +39,20 @@ _LZMA_WINDOW_BYTES = 256 << 20
 _STEP_BYTES = 8 << 10
 
 
-def scan_zip(parts: Parts) -> Iterator[Entry]:
+class Unnamed(NamedTuple):
+    """A member whose ``raw`` name is in an unknown code page. ``entry`` has the name that the specification gives it."""
+
+    raw: bytes
+    entry: Entry
+
+
+def scan_zip(parts: Parts) -> Iterator[Entry | Unnamed]:
     """The files in the directory at the archive's end. Raises :class:`FormatError`."""
     first, stop, wraps = _find_directory(parts)
     cursor, free, before = Cursor(parts, first, stop, CHUNK_BYTES), FREE_BYTES, 0
     while cursor.position < stop:
         try:
-            entry = _read_record(cursor)
+            raw, entry = _read_record(cursor)
         except struct.error:
             raise FormatError(DAMAGED) from None
         if wraps:
@@ -56,7 +64,7 @@ def scan_zip(parts: Parts) -> Iterator[Entry]:
             if entry.size > min(free, _FREE_MEMBER_BYTES):
                 entry = Entry(entry.name, problem=EXPANDS)
             free -= entry.size
-        yield entry
+        yield entry if raw.isascii() else Unnamed(raw, entry)
 
 
 def skip_header(cursor: Cursor) -> None:
@@ -118,8 +126,8 @@ def _find_directory(parts: Parts) -> tuple[int, int, bool]:
     return stop - size, stop, shift > 0
 
 
-def _read_record(cursor: Cursor) -> Entry:
-    """The next record of the directory. A folder gets no name."""
+def _read_record(cursor: Cursor) -> tuple[bytes, Entry]:
+    """The next record of the directory, after its name unless that is marked as UTF-8. A folder gets no name."""
     magic, flags, method, crc, packed, size, *lengths, mode, start = _RECORD.unpack(cursor.read(_RECORD.size))
     if magic != b"PK\1\2":
         raise FormatError(DAMAGED)
@@ -132,7 +140,7 @@ def _read_record(cursor: Cursor) -> Entry:
             wide = iter(struct.unpack_from(f"<{length // 8}Q", field))
             size, packed, start = (next(wide, each) if each == _WRAP - 1 else each for each in (size, packed, start))
         elif kind == _UNICODE_FIELD and field[1:5] == zlib.crc32(name).to_bytes(4, "little"):
-            name = field[5:] or name
+            name, flags = field[5:] or name, flags | _UTF8_FLAG * bool(field[5:])
     problem = None
     if flags & 1:
         problem = "is encrypted; unpack the archive with its password first"
@@ -143,5 +151,5 @@ def _read_record(cursor: Cursor) -> Entry:
         problem = LINK
     elif method == zipfile.ZIP_STORED and size != packed:
         problem = DAMAGED
-    text = "" if name.endswith((b"/", b"\\")) else decode_name(name, "cp437")
-    return Entry(text, size, start, packed, method, crc, problem)
+    text = "" if name.endswith((b"/", b"\\")) else decode_name(name, STANDARD)
+    return b"" if flags & _UTF8_FLAG else name, Entry(text, size, start, packed, method, crc, problem)

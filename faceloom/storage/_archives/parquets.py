@@ -1,0 +1,85 @@
+"""A Parquet file with videos in its cells, as Hugging Face stores them. A row gives ``NAME.mp4`` and ``NAME.txt``."""
+
+import re
+import zlib
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import chain, islice
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.inputs._captions import choose_headings, find_captions
+from faceloom.storage._archives.entries import Entry, FormatError
+from faceloom.storage._archives.pages import ArrowFile, parsing, scan_column
+from faceloom.storage._archives.parts import Cursor, Parts
+from faceloom.storage._file_kinds import VIDEO_HEAD, is_video
+
+_NAMES = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
+_OF_VIDEOS = re.compile(r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE)
+_TRIED, _SAMPLED = 8, 256
+
+
+@lru_cache(64)
+@parsing()
+def find_video_columns(parts: Parts) -> list[int]:
+    """The binary columns that have a video among their first values. Raises :class:`FormatError` and ``OSError``."""
+    about, found = _open(parts).metadata, []
+    for at, column in enumerate(about.schema):
+        if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
+            heads = (head for _, head in _scan_groups(parts, about, at) if head)
+            try:
+                found += [at] * any(map(VIDEO_HEAD.match, islice(heads, _TRIED)))
+            except FormatError:  # listing it names the cause
+                found += [at] * bool(_OF_VIDEOS.fullmatch(column.path))
+    return found
+
+
+def scan_parquet(parts: Parts) -> Iterator[Entry]:
+    """The videos and their captions. Several columns of videos get a folder each. Raises :class:`FormatError`."""
+    table, columns = _open(parts), find_video_columns(parts)
+    binary = [each.path for each in table.schema if each.logical_type.type == "NONE" and "BYTE" in each.physical_type]
+    texts = [each.path for each in table.schema if each.logical_type.type in ("STRING", "JSON") or each.path in _NAMES]
+    texts += [each for each in binary if choose_headings([each], [])[0]]
+    with parsing():
+        for at in columns:
+            heading, taken = table.schema[at].path.partition(".")[0], set[str]()
+            batches = table.iter_batches(_SAMPLED, columns=texts, use_threads=False)
+            rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
+            sample = list(islice(rows, _SAMPLED))
+            rows = chain(sample, rows)
+            captions, unused = choose_headings([*sample[0]] if sample else [], sample)
+            for each in unused:
+                yield Entry(each, problem="is a column that is not taken for the captions; name it 'caption' if it is")
+            for number, entry in enumerate(each for each, _ in _scan_groups(parts, table.metadata, at) if each):
+                stem, suffix = _name_row(row := next(rows, {}), heading, number)
+                while stem in taken:
+                    stem += f"-{number:06}"
+                taken.add(stem)
+                stem = f"{heading}/{stem}" if len(columns) > 1 else stem
+                yield entry._replace(name=stem + suffix, problem=None if entry.size else "is a row without a video")
+                for text in map(str.encode, find_captions(row, captions)[:1] if entry.size else ()):
+                    yield Entry(f"{stem}.txt", len(text), crc=zlib.crc32(text), content=text)
+
+
+def _open(parts: Parts) -> pq.ParquetFile:
+    file = ArrowFile(parts, Cursor(parts, 0, 0), parts.size)
+    with parsing("is cut off or damaged; download it again"):
+        return pq.ParquetFile(pa.PythonFile(file, "r"), pre_buffer=False)
+
+
+def _scan_groups(parts: Parts, about: pq.FileMetaData, at: int) -> Iterator[tuple[Entry | None, bytes | None]]:
+    if (column := about.schema[at]).max_repetition_level:
+        raise FormatError(f"has lists of videos in {column.path}; give each video a row")
+    for group in map(about.row_group, range(about.num_row_groups)):
+        yield from scan_column(parts, group.column(at), column.max_definition_level) if group.num_rows else ()
+
+
+def _name_row(row: dict[str, Any], heading: str, number: int) -> tuple[str, str]:
+    """Stem and suffix. The folders of a stored path are those of the uploader's machine."""
+    cells = ((row.get(heading) or {}).get("path"), *map(row.get, _NAMES))
+    names = (re.split(r"[/\\]", str(cell).partition("::")[0])[-1] for cell in cells if isinstance(cell, str | int))
+    name = next(filter(None, names), f"{number:06}")
+    stem, dot, suffix = name.rpartition(".")
+    return (stem, dot + suffix) if is_video(name) else (name, ".mp4")

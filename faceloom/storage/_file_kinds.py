@@ -1,0 +1,52 @@
+"""What kind a file is, by its name and by its first bytes."""
+
+import re
+
+# fmt: off
+VIDEO_SUFFIXES = frozenset({
+    ".264", ".265", ".266", ".360", ".3g2", ".3gp", ".3gp2", ".3gpp", ".asf", ".avc", ".avi", ".dif", ".divx", ".dv",
+    ".dvr-ms", ".f4v", ".flv", ".gxf", ".h264", ".h265", ".h266", ".h26l", ".hevc", ".insv", ".ismv", ".ivf", ".m1v",
+    ".m2p", ".m2t", ".m2ts", ".m2v", ".m4v", ".mj2", ".mjpeg", ".mjpg", ".mk3d", ".mkv", ".mod", ".mov", ".mp4", ".mp4v",
+    ".mpe", ".mpeg", ".mpg", ".mqv", ".mts", ".mxf", ".nut", ".obu", ".ogm", ".ogv", ".qt", ".rm", ".rmvb", ".tod", ".tp",
+    ".trp", ".ts", ".vob", ".vro", ".vvc", ".webm", ".wmv", ".wtv", ".y4m",
+})
+"""Of the containers that curation opens (``footage/containers.py``), as cameras, recorders and FFmpeg spell them."""
+# fmt: on
+
+HEAD_BYTES = 1024
+VIDEO_HEAD = re.compile(
+    rb"\0...ftyp(?!M4[ABP] |hei[cxms]|m[is]f1|avi[fs]|crx )|\0...(?:moov|wide|free|skip)|....mdat"  # MP4 and QuickTime
+    rb"|\x1a\x45\xdf\xa3|RIFF....AVI |FLV\x01|\0\0\x01[\xba\xb3]|OggS.{24,400}\x80theora"
+    rb"|\x30\x26\xb2\x75\x8e\x66|\x06\x0e\x2b\x34\x02\x05|YUV4MPEG2 |DKIF\0"  # ASF, MXF, Y4M and IVF
+    rb"|(?=.*\0)(?:(?:G.{187}){5}|(?:....G.{187}){5})",  # transport streams
+    re.DOTALL,
+)
+_ANIMATION = re.compile(
+    rb"RIFF....WEBPVP8X....(.)|\x89PNG(?:(?!IDAT).)*\0\x08acTL|\0...ftypavis|GIF89a.*NETSCAPE2", re.DOTALL
+)
+ANIMATED = "is an animated picture, which is not read; convert it to MP4"
+_STAND_INS = {
+    rb"version https://(?:git-lfs|hawser)": "is only a Git LFS pointer; get the file with: git lfs pull",
+    rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer; get the file with: git annex get",
+    rb"(?:<\?xml[^>]*>\s*)?<(?:!|html|head|body|title|script|meta|h1|div)": "is a web page; download it again",
+    rb"(?:<\?xml[^>]*>\s*)?<Error|\{\s*\"|[ -~]{0,200}(?:not found|denied|forbidden|unauthorized|restricted|expired"
+    rb"|too many requests|invalid username)": "is a server's message in place of the file; download it again",
+}
+
+
+def is_video(path: str) -> bool:
+    """Whether the name is that of a video."""
+    stem, _, suffix = path.rpartition("/")[2].rpartition(".")
+    return bool(stem) and f".{suffix.lower()}" in VIDEO_SUFFIXES
+
+
+def is_animated(head: bytes) -> bool:
+    """Whether a WebP, PNG, AVIF or GIF file that begins so has several frames."""
+    found = _ANIMATION.match(head)
+    return found is not None and (found[1] is None or bool(found[1][0] & 2))
+
+
+def explain_stand_in(head: bytes) -> str | None:
+    """If this begins a text that a download left in place of the file: what it is and what to do, to follow its path."""
+    text = b"" if b"\0" in head else head.removeprefix(b"\xef\xbb\xbf").lstrip()
+    return next((told for start, told in _STAND_INS.items() if re.match(start, text, re.IGNORECASE)), None)

@@ -1,0 +1,202 @@
+"""Hidden files, zips from Windows, videos in Parquet, and files that are not what their names say."""
+
+import io
+import random
+import tracemalloc
+import unicodedata
+from contextlib import suppress
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from PIL import Image
+
+from faceloom.curation._pipeline.fetch import _Sources
+from faceloom.curation.footage.video import NotFootageError
+from faceloom.curation.manifest._listing import ListingConfig
+from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.errors import UserError
+from faceloom.storage._archives import index, parts
+from faceloom.storage._archives.entries import ArchiveError
+from faceloom.storage.location import location
+from faceloom.storage.transfers import StorageConfig
+from tests.curation.manifest.test_shapes import MP4, Listed, pack, write
+
+NEW, BEGUN = ListingConfig(all_shapes=True, as_shown=True), ListingConfig(all_shapes=True)
+POINTER = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 5\n"
+
+
+@pytest.fixture(autouse=True)
+def _own_indexes(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+
+
+@pytest.fixture(params=["local", "remote"])
+def root(request, tmp_path):
+    return tmp_path / ".cache/in" if request.param == "local" else location(f"memory://{tmp_path}/in")
+
+
+@pytest.mark.parametrize("given", ["", "a.tar"])
+def test_hidden_videos_are_named_and_a_folder_named_like_one_is_entered(root, tmp_path, given):
+    files = {"a.mp4": "a", "a.txt": "new", ".trashed-b.mp4": "b", "x/.old/a.mp4": "a", "talk.mp4/1.mp4": "c"}
+    footage = write(root, {given: files} if given else files) / given
+    found = Listed(footage, tmp_path, NEW)
+    assert (found.read(), found.captions) == ({"a.mp4": "a", "talk.mp4/1.mp4": "c"}, {"a.mp4": "new"})
+    assert ".trashed-b.mp4, x/.old/a.mp4: hidden" in found.told
+    assert ".trashed-b.mp4" in Listed(footage, tmp_path, BEGUN).rows
+
+
+def test_a_link_shows_a_hidden_folder_and_what_hides_beside_a_packed_folder_is_named(tmp_path):
+    root = write(tmp_path / "in", {".store/a.mp4": "a", "t.zip": {"t/b.mp4": "b", ".old/c.mp4": "c"}})
+    (root / "shown").symlink_to(".store")
+    found = Listed(root, tmp_path, NEW)
+    assert [*found.rows] == ["shown/a.mp4", "t/b.mp4"]
+    assert "c.mp4: hidden" in found.told
+
+
+def pack_in(page, files):
+    marks = {name: chr(65 + at) * len(name.encode(page)) for at, name in enumerate(files)}
+    data = pack("a.zip", {marks[name]: content for name, content in files.items()})
+    for name, mark in marks.items():
+        data = data.replace(mark.encode(), name.encode(page))
+    return data
+
+
+NAMES = {
+    "cp932": "発表 表情/ソロ インタビュー 会議",
+    "gbk": "采访/第一段 采访 张伟 新闻联播 婚礼",
+    "cp950": "訪談/許功蓋 會議記錄",
+    "cp949": "인터뷰 회의/첫째",
+    "cp866": "Интервью видео/Иван",
+    "cp1251": "Интервью",
+    "cp737": "συνέντευξη",
+    "cp862": "ראיון",
+    "cp720": "مقابلة",
+    "cp874": "วิดีโอ/สัมภาษณ์",
+    "cp850": "João Søren Müller été/café Größe señor",
+    "cp852": "Łódź/część řeč",
+    "cp857": "görüşme/Işık",
+}
+
+
+@pytest.mark.parametrize(("page", "name"), [(page, name) for page in NAMES for name in NAMES[page].split()])
+def test_a_zip_from_windows_has_its_names(tmp_path, page, name):
+    root = write(tmp_path, {"a.zip": pack_in(page, {f"{name}.mp4": "video", f"{name}.txt": "a man"})})
+    found = Listed(root / "a.zip", tmp_path, NEW)
+    assert (found.read(), found.captions) == ({f"{name}.mp4": "video"}, {f"{name}.mp4": "a man"})
+
+
+def test_a_begun_build_keeps_its_garbled_keys_and_both_paths_are_read(root, tmp_path):
+    write(root, {"表情.zip": pack_in("cp932", {"表情/ソロ.mp4": "video", "表情/ソロ.txt": "a man"})})
+    for listing, key in ((BEGUN, "ò/Åε/â/âì.mp4"), (NEW, "ソロ.mp4")):
+        found = Listed(root / "表情.zip", tmp_path, listing)
+        assert (found.read(), found.captions) == ({key: "video"}, {key: "a man"})
+        assert read_stamps(found.column("path").values()).tolist() == [*found.stamps.values()]
+
+
+def test_each_part_of_a_path_may_have_its_own_form(root, tmp_path):
+    apart = unicodedata.normalize("NFD", "été")
+    rows = {"été.zip!/été/café.mp4": "a", "été/é/été.mp4": "b"}
+    files = {f"{apart}.zip": {f"{apart}/café.mp4": "a"}, f"{apart}/é/{apart}.mp4": "b"}
+    write(root, {**files, "l.csv": "\n".join(["video", *rows])})
+    assert Listed(root / "l.csv", tmp_path, NEW).read() == rows
+
+
+def as_parquet(columns, **options):
+    pq.write_table(pa.table(columns), out := io.BytesIO(), **options)
+    return out.getvalue()
+
+
+def make_videos(count, size=200_000):
+    return [MP4 + b"free" * 300 * at + random.Random(at).randbytes(size) for at in range(count)]
+
+
+@pytest.mark.parametrize("compression", ["none", "snappy", "zstd", "gzip", "brotli"])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"use_dictionary": False, "row_group_size": 5}, {"data_page_version": "2.0", "write_batch_size": 2}],
+)
+def test_parquet_is_read_like_an_archive_and_no_page_again_for_each_video(tmp_path, monkeypatch, compression, options):
+    videos = make_videos(10)
+    videos[3], videos[5] = None, videos[0]
+    cells = [{"bytes": video, "path": f"/home/x/{at}.mov"} for at, video in enumerate(videos)]
+    columns = {"video": [*cells, None], "prompt": [f"man {at}" for at in range(11)]}
+    data = as_parquet(columns, compression=compression, **options)
+    found = Listed(write(tmp_path, {"a.parquet": data}) / "a.parquet", tmp_path, NEW)
+    assert found.captions == {f"{at}.mov": f"man {at}" for at in range(10) if at != 3}
+    assert "000010.mp4, 3.mov: is a row without a video" in found.told
+    sizes, read = [], parts._read_range
+    monkeypatch.setattr(parts, "_read_range", lambda path, a, b: sizes.append(b - a) or read(path, a, b))
+    assert [location(path).read_bytes() for path in found.column("path").values()] == [*filter(None, videos)]
+    assert sum(sizes) < 1.6 * len(data)
+    assert location(found.rows["9.mov"]["path"]).read_bytes(70_000, 90_000) == videos[9][70_000:90_000]
+    index.remove_indexes()
+    assert not any(file.stat().st_size for file in index.find_folder().iterdir())
+
+
+def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_path):
+    videos = make_videos(2, 100)
+    files = {
+        "a.parquet": as_parquet({"data": videos}),
+        "b.parquet": as_parquet({"mp4": videos, "id": [7, 7], "caption": [["a man", "he"], []], "prompt": ["x", ""]}),
+        "cut.parquet": as_parquet({"video": videos})[:-9],
+        "lz4.parquet": as_parquet({"video": videos}, compression="lz4"),
+        "lfs.parquet": POINTER,
+        "list.parquet": as_parquet({"path": ["c.mp4"], "thumbnail": [b"\xff\xd8"]}),
+        "c.mp4": "c",
+    }
+    found = Listed(write(root, files), tmp_path, NEW)
+    assert [*found.rows] == ["a/000000.mp4", "a/000001.mp4", "b/7-000001.mp4", "b/7.mp4", "c.mp4"]
+    assert found.captions == {"b/7.mp4": "a man"}
+    assert all(
+        told in found.told for told in ("cut.parquet: is cut off", "with LZ4", "git lfs pull", "prompt: is a col")
+    )
+    assert [*Listed(root / "list.parquet", tmp_path, NEW).rows] == [*Listed(root, tmp_path, BEGUN).rows] == ["c.mp4"]
+    with pytest.raises(UserError, match="git lfs pull"):
+        Listed(root / "lfs.parquet", tmp_path, NEW)
+
+
+def test_a_page_is_never_held_whole(tmp_path):
+    write(tmp_path, {"a.parquet": as_parquet({"video": make_videos(1, 16 << 20)})})
+    tracemalloc.start()
+    location(f"{tmp_path}/a.parquet!/000000.mp4").download(tmp_path / "copy", None)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 8 << 20
+
+
+@pytest.mark.parametrize("compression", ["none", "snappy", "zstd"])
+def test_damage_in_parquet_is_a_fault_of_the_archive(tmp_path, compression):
+    data = as_parquet({"video": [MP4, None, MP4 * 2], "caption": [*"abc"]}, compression=compression, store_schema=False)
+    for at in range(0, len(data), 19):
+        (file := tmp_path / f"{at}.parquet").write_bytes(data[:at] + bytes([data[at] ^ 0x55]) + data[at + 1 :])
+        for member in index.read_index(str(file)).list_members():
+            with suppress(ArchiveError):
+                location(f"{file}!/{member.name}").read_bytes()
+
+
+@pytest.mark.parametrize("name", ["a.mp4", "a.ts", "a.jpg"])
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        (POINTER, "git lfs pull"),
+        ("\ufeff\n<HTML><body>Quota", "web page"),
+        ('<?xml version="1.0"?>\n<Error><Code>AccessDenied', "server's message"),
+        ('{"error": 1}', "server's message"),
+        ("Entry not found", "server's message"),
+    ],
+)
+def test_what_a_download_left_is_named(tmp_path, name, text, told):
+    with pytest.raises(NotFootageError, match=told):
+        _Sources(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
+
+
+@pytest.mark.parametrize("suffix", ["webp", "png", "avif"])
+def test_an_animated_picture_is_no_photo(tmp_path, suffix):
+    first, second = (Image.new("RGBA", (16, 16), (red, 0, 0, 99)) for red in (0, 255))
+    first.save(tmp_path / f"still.{suffix}")
+    first.save(tmp_path / f"moves.{suffix}", save_all=True, append_images=[second])
+    found = Listed(tmp_path, tmp_path, NEW, photos=True)
+    assert [*found.rows] == [f"still.{suffix}"]
+    assert f"moves.{suffix}: is an animated picture" in found.told
