@@ -3,7 +3,7 @@ commit: 21d6d61b7557d836b1b4eaee6bf40ff274997b37
 videos:
   - path: public/videos/testimonio1.mp4
     sha256: "4f3189898462fc5b221c3ed39a8ed7285baa711cebe5a2fbdee2cdb1047cd7f3"
-    traits: [low bitrate, medium skin]
+    traits: [conversation, low bitrate, medium skin]
     cuts: [8.47, 14.1, 17.93, 20.9, 32.13]
     jump_cuts: []
     spans:

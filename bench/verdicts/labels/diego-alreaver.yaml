@@ -20,7 +20,5 @@ videos:
     spans:
       - [0, 6.75, usable]
       - [6.75, 7.25, unsure]
-      - [7.25, 12.3, usable]
-      - [12.3, 13.25, turned]
-      - [13.25, 33.63, usable]
+      - [7.25, 33.63, usable]
     overlays: []

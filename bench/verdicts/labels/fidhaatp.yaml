@@ -3,7 +3,7 @@ commit: 644b1ba82e7a3daf79fb2070c81e95ccebc95c60
 videos:
   - path: assets/videos/testimonial1.mp4
     sha256: "79dac75b8ac3df807b2cdb6ab080fe14846cab5c70c9ed3cfe6072b3331f7883"
-    traits: [upright, medium skin]
+    traits: [conversation, upright, medium skin]
     cuts: [5.21, 7.12]
     jump_cuts: [1.17]
     spans:

@@ -26,9 +26,5 @@ videos:
     cuts: []
     jump_cuts: []
     spans:
-      - [0, 2.3, usable]
-      - [2.3, 2.75, turned]
-      - [2.75, 8.3, usable]
-      - [8.3, 8.75, turned]
-      - [8.75, 20.5, usable]
+      - [0, 20.5, usable]
     overlays: []

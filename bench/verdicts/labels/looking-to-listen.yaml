@@ -3,7 +3,7 @@ commit: e8d981b9b6bf003e6fbf1bd331d161c909bb7d27
 videos:
   - path: supplemental/audio_visual/bill/bill.mp4
     sha256: "08c56c58c7f8c66e7667404fe5a409babc8cbf465fe4661726a6534e000da326"
-    traits: [hand-held, light skin]
+    traits: [conversation, hand-held, light skin]
     cuts: []
     jump_cuts: []
     spans:

@@ -5,7 +5,7 @@ videos:
     sha256: "0b4eb10d97d89a932fceee9b20e54bbad44f21af2a99a6656205a32186d2565b"
     traits: [podcast, conversation, upright, medium skin]
     cuts: [1.25, 2.5, 3.55, 4.5, 10.09, 11.3, 37.25]
-    jump_cuts: [14.01, 18.85, 32.24]
+    jump_cuts: [14.01, 15.77, 18.85, 32.24]
     spans:
       - [0, 1.25, no face]
       - [1.25, 2.5, overlay]

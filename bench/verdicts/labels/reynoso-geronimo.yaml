@@ -3,12 +3,11 @@ commit: 8c319b819df025f21ff900bfc6719b66b5c2ef8e
 videos:
   - path: public/videos/testimonio-1.mp4
     sha256: "2ce230f440d5c8f025babbe3ac1145764edcc739ed89a2e6b8a6fd1d3b1f939b"
-    traits: [phone, hand-held, upright, low bitrate, medium skin]
+    traits: [conversation, phone, hand-held, upright, low bitrate, medium skin]
     cuts: [37.43, 39.27]
     jump_cuts: [5.13, 8.23, 12.17, 14.7, 16.6, 19.97, 21.53, 25.43, 26.43, 27.8, 31.6, 33.53]
     spans:
-      - [0, 3.25, usable]
-      - [3.25, 5.43, turned]
+      - [0, 5.43, usable]
       - [5.43, 5.6, overlay, covered]
       - [5.6, 7.2, overlay]
       - [7.2, 10.8, usable]
@@ -19,9 +18,7 @@ videos:
       - [16.25, 17.25, unsure]
       - [17.25, 19.25, usable]
       - [19.25, 20.25, unsure]
-      - [20.25, 28.4, usable]
-      - [28.4, 31.6, turned]
-      - [31.6, 33.53, usable]
+      - [20.25, 33.53, usable]
       - [33.53, 33.8, unsure]
       - [33.8, 34.25, covered, other people]
       - [34.25, 37.33, unsure]

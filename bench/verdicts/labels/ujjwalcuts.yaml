@@ -3,7 +3,7 @@ commit: 82e89a30a1a71d065e9f65142c8e05a8214d2845
 videos:
   - path: Podcast2.mp4
     sha256: "6ba8da397ac1ef95c43956aef5870eb5b5e6d6bdd79fa2c77c164735c9f57fd8"
-    traits: [upright, medium skin]
+    traits: [podcast, conversation, upright, medium skin]
     cuts: [1.0, 4.5, 8.03]
     jump_cuts: []
     spans:
