@@ -16,6 +16,9 @@ _SHORTEST_S = 3.0
 _SLACK_S = 0.25  # spans were labelled from two frames a second
 _EDGE_S = 0.1  # a clip's span ends up to one analysed frame after its last picture
 _BOX_SLACK = 0.02
+_RIM = 0.05  # of the crop's width and height
+_BRIEF_S = 1.0
+_BY_DEGREE = frozenset({"small", "turned", "covered", "cut off", "other people", "poor picture"})
 _SHORT = "short"
 _RULES_OF = {
     _SHORT: "too_short shot_too_short",
@@ -65,11 +68,16 @@ class Score:
     """Each share is NaN if the video has nothing to count for it."""
 
     clips: int
+    plain: int
+    """The clips with a plain fault; ``marginal`` ones have only others. ``unsure`` ones are not among ``clips``."""
+    marginal: int
+    unsure: int
+    fit_s: float
     fit: float
     delivered: float
     true_reasons: float
-    faults: Counter[str]
-    """The clips with each fault."""
+    faults: Counter[tuple[str, bool]]
+    """The clips with each fault, by whether it is plain."""
     gains_s: Counter[str]
     """By rule, the seconds that it rightly keeps out; ``costs_s`` has the usable seconds that it loses."""
     costs_s: Counter[str]
@@ -82,7 +90,8 @@ class Score:
 def score(video: Video, verdicts: Verdicts) -> Score:
     """A second that one person's clip has is not lost. If several rules lose it, they share it, and one true reason does."""
     line = _Timeline(video)
-    faults = [found for clip in verdicts.clips if (found := line.find_faults(clip)) is not None]
+    judged = [(clip, found) for clip in verdicts.clips if (found := line.find_faults(clip)) is not None]
+    faults = [found for _, found in judged]
     kept = line.cover(verdicts.clips)
     counted = ~kept & ~line.has("unsure")
     rules = sorted({each.rule for each in verdicts.lost})
@@ -96,10 +105,14 @@ def score(video: Video, verdicts: Verdicts) -> Score:
     jumps_s = [at for at in video.jump_cuts if line.has("usable")[line.locate(at)]]
     return Score(
         clips=len(faults),
+        plain=sum(any(found.values()) for found in faults),
+        marginal=sum(not any(found.values()) for found in faults if found),
+        unsure=len(verdicts.clips) - len(judged),
+        fit_s=sum(clip.t1_s - clip.t0_s for clip, found in judged if not found),
         fit=_average([not found for found in faults]),
         delivered=_average(kept[line.wanted]),
         true_reasons=_average(is_true[line.cover(each for each in verdicts.lost if each.rejected) & counted]),
-        faults=Counter(fault for found in faults for fault in found),
+        faults=Counter(fault for found in faults for fault in found.items()),
         gains_s=Counter({rule: (share_s * (lost & ~line.wanted)).sum() for rule, lost in by_rule.items()}),
         costs_s=Counter({rule: (share_s * (lost & line.wanted)).sum() for rule, lost in by_rule.items()}),
         usable_s=line.wanted.sum() * _STEP_S,
@@ -142,18 +155,24 @@ class _Timeline:
             near[start:stop] |= near[start:stop].any()
         return near
 
-    def find_faults(self, clip: Delivered) -> set[str] | None:
-        """None if the labels are unsure of a clip that has no other fault."""
+    def find_faults(self, clip: Delivered) -> dict[str, bool] | None:
+        """Each fault, and whether it is plain. None if the labels are unsure of a clip that has no other fault."""
         inside = self.cover([clip])
 
-        def shows(flags: np.ndarray) -> bool:
-            return (flags & inside).sum() * _STEP_S > _SLACK_S
+        def shows(flags: np.ndarray, over_s: float = _SLACK_S) -> bool:
+            return bool((flags & inside).sum() * _STEP_S > over_s)
 
-        found = {fault for fault in _RULES_OF.keys() - {_SHORT} if shows(self.has(fault))}
+        lasts = shows(self.cover(span for span in self._video.spans if span.words & _BY_DEGREE), _BRIEF_S)
+        found = {
+            fault: lasts or fault not in _BY_DEGREE for fault in _RULES_OF.keys() - {_SHORT} if shows(self.has(fault))
+        }
         if any(clip.t0_s + _EDGE_S < at < clip.t1_s - _EDGE_S for at in self.cuts_s):
-            found.add("cut")
-        if shows(self.cover(each for each in self._video.overlays if _overlaps(each[2:], clip.crop))):
-            found.add("overlay")
+            found["cut"] = True
+        overlays = [each for each in self._video.overlays if _overlaps(each[2:], clip.crop)]
+        if shows(self.cover(overlays)):
+            found.setdefault(
+                "overlay", shows(self.cover(each for each in overlays if _passes_rim(each[2:], clip.crop)))
+            )
         return None if not found and shows(self.has("unsure")) else found
 
     def _keep_long(self, flags: np.ndarray) -> np.ndarray:
@@ -172,6 +191,11 @@ def _widen(flags: np.ndarray) -> np.ndarray:
 def _overlaps(box: tuple[float, ...], crop: tuple[float, ...]) -> bool:
     shared = np.minimum(box[2:], crop[2:]) - np.maximum(box[:2], crop[:2])
     return (shared > np.minimum(_BOX_SLACK, np.subtract(box[2:], box[:2]) / 2)).all()
+
+
+def _passes_rim(box: tuple[float, ...], crop: tuple[float, ...]) -> bool:
+    rim = _RIM * np.subtract(crop[2:], crop[:2])
+    return bool((box[2:] > crop[:2] + rim).all() and (box[:2] < crop[2:] - rim).all())
 
 
 def _average(flags: np.ndarray | list[bool]) -> float:

@@ -1,8 +1,12 @@
 """The yardstick's arithmetic, against figures that were worked out by hand."""
 
-import pytest
+import hashlib
 
-from bench.verdicts.__main__ import summarise
+import pytest
+from scipy.stats import binom
+
+from bench.verdicts import __main__ as command
+from bench.verdicts.figures import average, pool
 from bench.verdicts.labelling import OURS, Video, read_makers
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
 from faceloom.errors import UserError
@@ -15,21 +19,35 @@ VIDEO = Video(
     spans=[[0, 22, "usable"], [22, 26, "covered", "turned"], [26, 30, "unsure"]],
     overlays=[[2, 7, 0.1, 0.85, 0.9, 0.95]],
 )
+PLAIN, MARGINAL = True, False
 
 
 @pytest.mark.parametrize(
     ("clip", "faults"),
     [
-        (Delivered(2, 6), {"overlay"}),
+        (Delivered(2, 6), {("overlay", PLAIN)}),
+        (Delivered(2, 6, (0, 0, 1, 0.9)), {("overlay", PLAIN)}),
+        (Delivered(2, 6, (0, 0, 1, 0.88)), {("overlay", MARGINAL)}),
         (Delivered(2, 6, (0, 0, 1, 0.85)), set()),
         (Delivered(8, 12), set()),
-        (Delivered(9, 13), {"cut"}),
-        (Delivered(19, 23), {"covered", "turned"}),
+        (Delivered(9, 13), {("cut", PLAIN)}),
+        (Delivered(19, 23), {("covered", MARGINAL), ("turned", MARGINAL)}),
+        (Delivered(19, 23.1), {("covered", PLAIN), ("turned", PLAIN)}),
     ],
 )
 def test_a_clip_has_the_faults_of_its_span_and_crop(clip, faults):
     scored = score(VIDEO, Verdicts([clip, Delivered(26, 30)]))
     assert (set(scored.faults), scored.clips, scored.fit) == (faults, 1, not faults)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "plain"),
+    [("turned", "usable", 0), ("turned", "covered", 1), ("still", "usable", 1), ("turned", "no face", 1)],
+)
+def test_brief_faults_add_up_and_some_are_always_plain(first, second, plain):
+    video = Video(path="", sha256="", spans=[[0, 0.6, first], [0.6, 3, "usable"], [3, 3.6, second]])
+    scored = score(video, Verdicts([Delivered(0, 3.6)]))
+    assert (scored.plain, scored.marginal) == (plain, 1 - plain)
 
 
 def test_a_frame_that_is_lost_at_a_true_cut_has_a_true_reason():
@@ -47,10 +65,38 @@ def test_seconds_and_cuts_are_counted_once():
     assert (scored.false_cuts, scored.found_jump_cuts, scored.jump_cuts) == (1, 1, 1)
 
 
-def test_a_short_video_counts_like_a_long_one():
+def test_a_short_video_counts_like_a_long_one_unless_they_are_pooled():
     short = Video(path="b.mp4", sha256="", spans=[[0, 4, "usable"]])
-    cells = summarise([score(short, Verdicts([Delivered(0, 4)])), score(VIDEO, Verdicts())])
-    assert cells[:5] == ["2", "1", "1.00", "24", "0.50"]
+    clips = [Delivered(2, 6), Delivered(8, 11), Delivered(19, 23), Delivered(26, 30)]
+    group = [("ours", score(short, Verdicts([Delivered(0, 4)]))), ("ours", score(VIDEO, Verdicts(clips)))]
+    assert [*average(group).values()][:3] == ["2", "0.667", "0.750"]
+    assert [*pool(group).values()] == ["1", "4", "1", "1", "1", "0.750", "0.500", "14 of 24", "0.583", "7"]
+
+
+def test_more_videos_of_the_same_makers_do_not_narrow_the_interval():
+    fit, cut = (score(VIDEO, Verdicts([Delivered(at, at + 4)])) for at in (8, 9))
+    group = [(str(maker), fit if maker < 10 else cut) for maker in range(20)] + [("no clips", score(VIDEO, Verdicts()))]
+    low, high = binom.ppf([0.025, 0.975], 20, 0.5) / 20
+    assert pool(group)["no fault"] == pool(group * 9)["no fault"] == f"0.500 ({low:.2f} to {high:.2f})"
+
+
+def test_builds_are_judged_as_one_and_those_kept_aside_get_no_details(tmp_path, monkeypatch, capsys):
+    for name, repository in (("a", "IPCV/VoViT"), ("b", "afourast/avobjects")):
+        (tmp_path / name).write_text(name)
+        video = {"path": name, "sha256": hashlib.sha256(name.encode()).hexdigest(), "traits": ["conversation", "phone"]}
+        video["spans"] = [[0, 4, "covered" if name == "a" else "usable"]]
+        (tmp_path / f"{name}.yaml").write_text(str({"repository": repository, "videos": [video]}))
+    monkeypatch.setattr(command, "find_dataset", tmp_path.joinpath)
+    monkeypatch.setattr(command, "read_build", lambda path: {path: Verdicts([Delivered(0, 4)])})
+    monkeypatch.setattr("sys.argv", arguments := ["verdicts", "--videos", "--labels", str(tmp_path), "a", "b"])
+    command.main()
+    report = capsys.readouterr().out
+    assert "| kept aside, conversation | 1 | 1 | 1 | 0 |" in report
+    assert "| afourast/avobjects, b | 1 | 1 | 0 | 0 |" in report
+    assert not any(detail in report for detail in ("VoViT", "aside, phone", "covered"))
+    arguments.append("a")
+    with pytest.raises(SystemExit, match="judge each alone"):
+        command.main()
 
 
 @pytest.mark.parametrize("spans", ["[[0, 2, usable], [3, 4, usable]]", "[[0, 2, good]]", "[[0, 2, usable, small]]"])
