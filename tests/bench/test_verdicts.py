@@ -1,6 +1,8 @@
 """The yardstick's arithmetic, against figures that were worked out by hand."""
 
 import hashlib
+import tarfile
+from pathlib import Path
 
 import pytest
 from scipy.stats import binom
@@ -8,6 +10,7 @@ from scipy.stats import binom
 from bench.verdicts import __main__ as command
 from bench.verdicts.figures import average, pool
 from bench.verdicts.labelling import OURS, Video, read_makers
+from bench.verdicts.reading import read_build
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
 from faceloom.errors import UserError
 
@@ -97,6 +100,13 @@ def test_builds_are_judged_as_one_and_those_kept_aside_get_no_details(tmp_path, 
     arguments.append("a")
     with pytest.raises(SystemExit, match="judge each alone"):
         command.main()
+
+
+def test_a_build_by_an_earlier_release_is_read(tmp_path):
+    with tarfile.open(Path(__file__).parents[1] / "released/c807b59b.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    (verdicts,) = read_build(tmp_path / "finished/dataset").values()
+    assert len(verdicts.clips) == len([*tmp_path.glob("finished/export/videos/*.mp4")]) > 0
 
 
 @pytest.mark.parametrize("spans", ["[[0, 2, usable], [3, 4, usable]]", "[[0, 2, good]]", "[[0, 2, usable, small]]"])
