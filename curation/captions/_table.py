@@ -25,7 +25,7 @@ def match_table(path: Path, dataset: Path) -> tuple[dict[str, str], list[str]]:
 
 def read_table(path: Path, clips: Collection[str], sources: Collection[str]) -> tuple[dict[str, str], list[str]]:
     """The captions by clip id or source key, and notes on what is not used. Raises :class:`UserError`."""
-    table, found, unknown = CaptionTable(path, given=True), dict[str, str](), []
+    table, found, unknown = CaptionTable(path, given=True), dict[str, str](), list[str]()
     notes = {f"not used: the column {each!r}" for each in table.passed_over if each != table.captions[0]}
     of_ids = [each for each in table.files if plain(each) in ("clipid", "clip", "id")]
     of_keys = [each for name in ("source", "sourcekey", "video", "file") for each in table.files if plain(each) == name]

@@ -103,6 +103,7 @@ def test_all_commands_read_the_same_tables(here, run, name, how):
         ({"part1.zip": FLAT, "data/train/OpenVid.csv": CSV("video,caption", *FLAT)}, ""),
         ({"videos.zip": BELOW, "metadata.csv": TABLES["metadata.csv"]}, "videos.zip"),
         ({"1/video.mp4": "a", "1/video.txt": A, "2/video.mp4": "b", "2/caption.txt": B}, ""),
+        ({name.replace("txt", "TXT"): data for name, data in LINES.items()}, ""),
         (LINES, "videos"),
         (LINES, "prompt.txt"),
         (

@@ -59,7 +59,7 @@ def _group(listed: Iterable[str]) -> tuple[dict[str, list[str]], dict[str, list[
     fields: dict[str, list[str]] = {key: [] for key, field in videos if field}
     for key, field in videos:
         fields.get(key, []).append(field)
-    ranked = defaultdict(list)
+    ranked = defaultdict[str, list[tuple[bool, bool, str, str]]](list)
     own = [name for name in names if name in ("caption.txt", "prompt.txt")]
     main = [key for key, field in (videos if own else ()) if not _AUXILIARY.fullmatch(field or key)]
     if len(main) == 1 and {*OF_VIDEOS}.isdisjoint(names):  # a folder for each sample
