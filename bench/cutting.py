@@ -60,7 +60,10 @@ def main() -> None:
         order, ratios = [name for name in checkouts if checkouts[name]], []
         for left in reversed(range(given.rounds)):
             (out := folder / f"round_{given.rounds - left}" if left else folder).mkdir(exist_ok=True)
-            builds = {name: Built.by(checkouts[name], footage, out / name, options) for name in order}
+            builds = {
+                name: Built.by(checkouts[name], footage, out / name, options + _keep_loops(checkouts[name]))
+                for name in order
+            }
             order.reverse()
             console.print(step_table(builds))
             console.print(ratio_table(builds, {} if left else script_cpu_s(builds["build"], folder)))
@@ -69,6 +72,11 @@ def main() -> None:
                 ratios.append(now / before)
         if ratios[1:]:
             console.print(f"as a multiple of before: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+
+
+def _keep_loops(checkout: Path) -> list[str]:
+    """A single video is played forwards and backwards. Older checkouts keep that anyway, and lack the setting."""
+    return ["--set=edits.replays=false"] * ("replays:" in (checkout / "configs/build.yaml").read_text())
 
 
 def _arguments() -> argparse.Namespace:

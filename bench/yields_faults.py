@@ -27,6 +27,7 @@ from faceloom.weights.models import model_path
 CHECKS_OFF = (
     "overlays.find=false",
     "edits.find=false",
+    "quality.max_colour_jump=null",
     "character.max_passer_share=null",
     "character.silhouettes=false",
     "motion.own=false",

@@ -11,6 +11,7 @@ curate:
   edits:
     find: true                   # default false; no clip spans a jump cut, a flash or a transition
     recheck: true                # default false; a jolt, a lost frame or a key frame is no cut
+    replays: true                # default false; loops, boomerangs and teasers are used once
   analysis:
     skip_hopeless: true          # default false; nobody is followed in a shot in which nobody can pass
     compact: true                # default false; landmarks are rounded, and the stored analysis is packed
@@ -35,6 +36,10 @@ curate:
   export:
     framing: auto                # default wide
   quality:
+    max_held_s: 0.45             # default none; no clip shows a freeze
+    max_clipped_share: 0.3       # default none; or an overexposed face
+    min_contrast: 0.42           # default none; or a washed-out picture
+    max_colour_jump: 0.1         # default none; or a jump of the white balance
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   occlusion:

@@ -17,6 +17,8 @@ from faceloom.curation._vision.grading import looks_ungraded
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation._vision.passers import find_passers
 from faceloom.curation._vision.rechecks import Recheck
+from faceloom.curation._vision.repeats import measure_holds
+from faceloom.curation._vision.replays import find_replays
 from faceloom.curation._vision.silhouettes import Silhouettes
 from faceloom.curation._vision.spans import runs_of, stretches
 from faceloom.curation._vision.steps import Steps
@@ -56,6 +58,16 @@ class FollowedClip:
     @cached_property
     def _passers(self) -> list[TimedBox]:
         return [] if self.changes is None else find_passers(self.changes, self.sampling.times_s, self._per_frame.boxes)
+
+    @cached_property
+    def _held_s(self) -> np.ndarray | None:
+        return self.changes and measure_holds(self.changes, self.sampling.times_s, self._per_frame.boxes)
+
+    @cached_property
+    def _shown_before_s(self) -> np.ndarray | None:
+        if self.changes is None or (views := self.track._views) is None:
+            return None
+        return find_replays(self.changes, self.sampling.times_s, self.track.record, self._per_frame.boxes, views)
 
     def shots(self, max_gap: int) -> list[Span]:
         """Stretches in which the face was followed, within one shot and without a second character."""

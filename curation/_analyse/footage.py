@@ -305,8 +305,8 @@ class Footage:
     @property
     def _watches(self) -> bool:
         config = self._config
-        limits = config.character.max_passer_share, config.quality.repeat_fps
-        return config.edits.find or config.overlays.find or limits != (None, None)
+        limits = config.character.max_passer_share, config.quality.repeat_fps, config.quality.max_held_s
+        return config.edits.find or config.edits.replays or config.overlays.find or set(limits) != {None}
 
     def _watched(self) -> Iterator[np.ndarray]:
         def watch(time_s: float, grey: np.ndarray) -> None:

@@ -8,6 +8,7 @@ import numpy as np
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation._vision.character import face_height_px
+from faceloom.curation._vision.exposure import measure_clipping, measure_colour_jumps, measure_contrast
 from faceloom.curation._vision.identity import manners, shift_between_halves_cm, similarity_to, usual_embedding
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace, _fitted, _mean_depth, metric_landmarks, pieces
 from faceloom.landmarks.landmarker import Region
@@ -63,6 +64,13 @@ class PerFrame:
         record = self._record
         lips = metric_landmarks(record.points, record.width, record.height, self._canonical, only=_LIP_MIDDLES).points
         return _distance(lips, 0, 1)
+
+    @cached_property
+    def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+        """The clipped share of the skin and the contrast, both ``[T]``, and the jumps of colour, ``[T - 4]``."""
+        colours, views = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32), self._track._views
+        contrast = np.full(len(colours), np.nan) if views is None else measure_contrast(colours, views)
+        return measure_clipping(colours), contrast, measure_colour_jumps(colours)
 
     def facing(self, crop: CropWindow, window: Span) -> tuple[np.ndarray, np.ndarray]:
         """The poses ``[n, 4, 4]`` and lip gaps ``[n]`` in cm of a window, for a camera that looks at the middle of ``crop``.

@@ -11,6 +11,7 @@ from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._framing.crop import CropWindow
 from faceloom.curation._select.framing import frame_window
+from faceloom.curation._vision.exposure import JUMP_FRAMES
 from faceloom.curation._vision.motion import (
     MOTION_STATISTICS,
     keep_own_motion,
@@ -23,7 +24,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
-from faceloom.landmarks._ranks import median
+from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.landmarker import Region
 
 _GROUPS = {
@@ -33,6 +34,8 @@ _GROUPS = {
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
     **dict.fromkeys(("frozen_share", "sharpness"), "_quality"),
     "repeated_share": "_repeats",
+    **dict.fromkeys(("held_s", "replayed_share"), "_timing"),
+    **dict.fromkeys(("clipped_share", "contrast", "colour_jump"), "_light"),
     "occluded_share": "_occlusion",
     **dict.fromkeys(("upscale", "pad_share", "overlay_share", "passer_share", "headroom", "off_centre"), "_framing"),
 }
@@ -90,6 +93,27 @@ class Trial:
         return {
             "frozen_share": float(np.mean(self.change[1:] <= self._config.quality.still_change)),
             "sharpness": median(self._clip.track.sharpness[self._part]),
+        }
+
+    @cached_property
+    def _timing(self) -> dict[str, float]:
+        clip, part, found = self._clip, self._part, {}
+        if self._config.quality.max_held_s is not None and clip._held_s is not None:
+            found["held_s"] = float(clip._held_s[part].max())
+        if self._config.edits.replays and clip._shown_before_s is not None:
+            found["replayed_share"] = float(np.mean(clip._shown_before_s[part] >= clip.sampling.times_s[part.start]))
+        return found
+
+    @cached_property
+    def _light(self) -> dict[str, float]:
+        limits, part = self._config.quality, self._part
+        if {limits.max_clipped_share, limits.min_contrast, limits.max_colour_jump} == {None}:
+            return {}
+        clipped, contrast, jumps = self._clip._per_frame.light
+        return {
+            "clipped_share": percentile(clipped[part], 75),
+            "contrast": median(contrast[part]),
+            "colour_jump": float(jumps[part.start : max(part.stop - JUMP_FRAMES, 0)].max(initial=0)),
         }
 
     @cached_property

@@ -30,6 +30,9 @@ class EditConfig(Section):
     recheck: bool = Field(False, exclude_if=lambda recheck: not recheck)
     """With ``find``: whether optical flow tells cuts and transitions from jolts, pans, lost frames, key frames, captions and
     steps of the exposure. A fitted model then finds jump cuts; ``min_jump`` applies to wipes, and where it is unsure."""
+    replays: bool = Field(False, exclude_if=lambda replays: not replays)
+    """Whether footage that comes again within a source is used once. No window then shows a loop, or a boomerang after its
+    first turn. With ``copies.keep=best``, a sample that repeats others of its source is a copy."""
 
 
 _HEAD, _BODY = np.array([[-0.25, -0.4, 0.25, 0.2], [-1.0, -0.4, 1.0, 1.3]])

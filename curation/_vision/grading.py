@@ -2,10 +2,13 @@
 
 import numpy as np
 
-_BLACK, _WHITE = 6, 190
-"""Grey levels between which all of a log picture stays. S-Log3 puts white paper at 150."""
+from faceloom.curation._vision.exposure import measure_shading
+
+_BLACK, _WHITE = 16, 165
+"""Grey levels between which all of a log picture stays. S-Log3 puts black at 24, and white paper at 150."""
 _GREY, _PALE = 0.05, 0.32
 """The saturation of skin in log footage is between these. Graded talking heads have 0.33 to 0.55, but 0.23 if overexposed."""
+_FLAT = 0.45  # the curve also takes a third of the contrast of a face, which dim light does not
 _FRAMES = 200  # are enough, of a shot that may last an hour
 
 
@@ -22,4 +25,4 @@ def looks_ungraded(views: np.ndarray, skin: np.ndarray) -> bool:
     usual = np.median(colours.astype(np.float32), axis=0)
     darkest, brightest = np.percentile(views, [0.5, 99.5])
     pale = _GREY * usual.max() < np.ptp(usual) < _PALE * usual.max()
-    return bool(pale and darkest >= _BLACK and brightest <= _WHITE)
+    return bool(pale and darkest >= _BLACK and brightest <= _WHITE and np.nanmedian(measure_shading(skin)) < _FLAT)

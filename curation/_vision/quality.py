@@ -10,7 +10,7 @@ from faceloom.landmarks.landmarker import Box
 
 
 class QualityConfig(Section):
-    """When footage is frozen or out of focus."""
+    """When footage is frozen, badly exposed or out of focus."""
 
     still_change: float = Field(0.5, gt=0)
     """Largest change at which a frame counts as a repeat of the previous one: the mean change, 0 to 255, in the cell of a
@@ -22,6 +22,14 @@ class QualityConfig(Section):
     min_sharpness: float = Field(30.0, ge=0)
     """Minimum sharpness of the face: median variance of its Laplacian, scaled to 112 px. Talking heads have 120 to 500, even
     at crf 35 or at half their size. A blur of 1/50 of the face leaves 10 to 40."""
+    max_held_s: float | None = Field(None, ge=0.3, exclude_if=lambda limit: limit is None)
+    """Longest freeze of which a window may show a part, in seconds."""
+    max_clipped_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
+    """Largest share of the skin in which a colour may be at its limit, for a quarter of a window."""
+    min_contrast: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
+    """Least share by which shadows are darker than highlights: the mean of that in the face and in the picture."""
+    max_colour_jump: float | None = Field(None, ge=0, exclude_if=lambda limit: limit is None)
+    """Largest share by which the ratio of two colours of the skin may change within four analysed frames."""
     grading: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """Whether the ledger says which footage looks ungraded. That rejects nothing."""
     repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)

@@ -3,12 +3,14 @@
 A slow source may also hide in a fast file, as a webcam's 15 pictures do in a recording with 30 frames.
 """
 
+from itertools import pairwise
 from math import inf
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from faceloom.curation._vision.changes import Changes, levels
+from faceloom.curation._vision.spans import runs_of
 from faceloom.landmarks.landmarker import Box
 
 _LIVELIEST = 0.05  # share of the cells
@@ -24,6 +26,8 @@ _LONGEST_CYCLE, _REGULAR = 12, 0.7
 two thirds would fit any cycle at 10 pictures in 30 frames."""
 _CHANCE = 0.1
 """The share of frames that may look like repeats in quick, jerky motion."""
+_LEAST_HOLD_S = 0.3
+_HELD, _SUDDEN = 0.25, 2.0  # levels: the usual change during a freeze, and the least at one of its ends
 
 
 def repeated_share(pictures_per_s: float, fps: float) -> float:
@@ -44,6 +48,27 @@ def picture_rate(changes: Changes, part: Box | None = None, span_s: tuple[float,
     frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
     cells = changes.change[first + 1 : stop, *(() if part is None else changes.cells(part))]
     return frames_per_s * (1 - _held_share(_motion(cells), max(1, round(_LONGEST_S * frames_per_s))))
+
+
+def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> np.ndarray:
+    """For how many seconds the face freezes around each of ``times_s[T]``; 0 if it does not.
+
+    ``faces[T, 4]`` are its boxes in source px, or NaN. Somebody who keeps still comes to rest slowly, and is not frozen.
+    """
+    changes = changes.between(times_s[0], times_s[-1])
+    cells = [changes.cells(Box(*face)) if face[0] < inf else np.s_[:, :] for face in faces.tolist()]
+    nearest = zip(changes.change, times_s.searchsorted(changes.times_s), strict=True)
+    motion = levels(np.array([change[cells[at]].max() for change, at in nearest]))
+    runs = runs_of(motion <= _LEAST_MOTION)
+    # A key frame changes even a frozen picture.
+    runs += [(start, stop) for (start, key), (after, stop) in pairwise(runs) if after == key + 1]
+    shown_s = np.append(changes.times_s, times_s[-1])
+    held_s = np.diff(shown_s)  # a file with a variable rate has no frames meanwhile
+    for start, stop in runs:
+        seconds, ends = shown_s[stop] - shown_s[max(start - 1, 0)], motion[max(start - 1, 0) : stop + 1][[0, -1]]
+        if seconds >= _LEAST_HOLD_S and np.median(motion[start:stop]) <= _HELD and ends.max() >= _SUDDEN:
+            held_s[start:stop] = np.maximum(held_s[start:stop], seconds)
+    return np.where(held_s >= _LEAST_HOLD_S, held_s, 0)[changes.times_s.searchsorted(times_s)]
 
 
 def _motion(cells: np.ndarray) -> np.ndarray:

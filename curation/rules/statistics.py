@@ -120,6 +120,13 @@ _TABLE = (
     Statistic("off_centre", "share", "window", "p90 of the face's distance from the middle, over the crop's width"),
     Statistic("face_crop_share", "share", "window", "median height of the face as a share of the crop's height"),
     Statistic("frozen_share", "share", "window", "share of pictures that repeat the previous one"),
+    Statistic("held_s", "s", "window", "length of the longest freeze of which it shows a part"),
+    Statistic(
+        "replayed_share", "share", "window", "share of frames that it shows again, or that follow a boomerang's turn"
+    ),
+    Statistic("clipped_share", "share", "window", "share of the skin with a colour at its limit; upper quartile"),
+    Statistic("contrast", "share", "window", "how much darker shadows are than highlights, in face and picture"),
+    Statistic("colour_jump", "share", "window", "largest sudden change in the ratio of two colours of the skin"),
     Statistic("sharpness", "levels²", "window", "median variance of the Laplacian of the face, scaled to 112 px"),
     Statistic("occluded_share", "share", "window", "share of frames in which something covers the face"),
     Statistic("no_audio", "0/1", "window", "with voice.find and sound.required: the video has no audio"),

@@ -169,6 +169,12 @@ RULES: tuple[Rule, ...] = (
         "other_body", "window", statistic("silhouette_share"), setting("character.max_silhouette_share"), at_most=True
     ),
     Rule("frozen", "window", statistic("frozen_share"), setting("quality.max_frozen_share"), at_most=True),
+    Rule("held", "window", statistic("held_s"), setting("quality.max_held_s"), at_most=True),
+    Rule("replayed", "window", statistic("replayed_share"), constant(0), at_most=True),
+    # Before the sharpness, which falls with the contrast.
+    Rule("overexposed", "window", statistic("clipped_share"), setting("quality.max_clipped_share"), at_most=True),
+    Rule("washed_out", "window", statistic("contrast"), setting("quality.min_contrast")),
+    Rule("colour_jump", "window", statistic("colour_jump"), setting("quality.max_colour_jump"), at_most=True),
     Rule("blurred", "window", statistic("sharpness"), setting("quality.min_sharpness")),
     Rule("passer", "window", statistic("passer_share"), setting("character.max_passer_share"), at_most=True),
     Rule("overlay", "window", statistic("overlay_share"), setting("overlays.max_share"), at_most=True),

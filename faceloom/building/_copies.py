@@ -14,12 +14,16 @@ def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
     if not pairs:
         return []
     named = sorted(pairs, key=lambda pair: (-pairs[pair], pair))[:_NAMED]
-    lines = [f"{source} is a copy of {better} ({_samples(pairs[source, better])})" for source, better in named]
+    lines = [
+        f"{source} {'repeats itself' if source == better else 'is a copy of ' + better} ({_samples(pairs[source, better])})"
+        for source, better in named
+    ]
     if rest := pairs.total() - sum(map(pairs.__getitem__, named)):
         lines.append(f"and {rest:,} more; `faceloom explain` names the better copy of each")
     lines.append("to keep them all, build into a new folder with --reuse and --set copies.keep=all")
+    holder = "another sample" if any(source == better for source, better in pairs) else "a better video"
     return [
-        f"note: exports and training leave out {_samples(pairs.total())} that a better video has too:",
+        f"note: exports and training leave out {_samples(pairs.total())} that {holder} has too:",
         *(f"      {line}" for line in lines),
     ]
 

@@ -23,6 +23,7 @@ _STATISTICS = (
     *("audio_only", "people", "photo_distance", "ungraded", "other_in_crop", "silhouette_share", "passer_share"),
     *("overlay_share", "headroom", "off_centre", "face_crop_share", "no_audio", "audio_gain_db", "hand_share"),
     *("speech_share", "still_lips_share", "sync_offset_ms", "sync_gain", "text_share", "face_text_share"),
+    *("held_s", "replayed_share", "clipped_share", "contrast", "colour_jump"),
     "combed_share",
     *("slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"),
     "damaged",

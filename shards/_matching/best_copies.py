@@ -1,7 +1,7 @@
 """Brings ``copies.parquet`` up to date.
 
-Tracks that copies and seams connect are a family. Each family is decided by itself, and again only if it gets a new track,
-or has a replaced one.
+Tracks that copies and seams connect are a family, and so are those of a source that repeats itself. Each family is decided by
+itself, and again only if it gets a new track, or has a replaced one.
 """
 
 from pathlib import Path
@@ -18,8 +18,9 @@ from faceloom.shards._format.signatures import LOOKS_PER_S
 from faceloom.shards._format.worse_copies import SCHEMA, base_of, read_copies, write_copies
 from faceloom.shards._matching.choice import decide_samples
 from faceloom.shards._matching.copies import Alignment, Ints
+from faceloom.shards._matching.recurrences import leave_out_repeats
 from faceloom.shards._matching.search import MOST_TASKS, Search
-from faceloom.shards._matching.tracks import join_signatures, parse_tracks
+from faceloom.shards._matching.tracks import join_signatures, number_sources, parse_tracks
 from faceloom.shards.dataset import DatasetRecord
 
 _IN_TASK = 2048
@@ -60,7 +61,7 @@ def _update(search: Search, before: pa.Table) -> pa.Table:
     numbers = np.flatnonzero(pc.is_in(sources, sources.take(found.alignments[:, :2].ravel())))
     tracks, pairs = search.tracks.take(numbers), numbers.searchsorted(found.alignments[:, :2])
     family, replaced = _find_families(tracks, pairs), tracks["replaced"].to_numpy()
-    changed = np.isin(family, family[(numbers >= known) | replaced]) & (np.bincount(family)[family] > 1)
+    changed = np.isin(family, family[(numbers >= known) | replaced]) & np.isin(family, family[pairs])
     tables = [SCHEMA.empty_table()]
     if changed.any():
         task, size = np.full(len(family), -1), max(_IN_TASK, changed.sum() // MOST_TASKS + 1)
@@ -81,6 +82,9 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
     ends, order = starts + tracks["looks"].to_numpy()[timed], np.argsort(starts)
     first, stop = starts[order].searchsorted([ends - 1, ends + 2])
     edges, aligned = [pairs], np.isin(np.arange(len(tracks)), pairs)
+    sources = codes(tracks["source"])
+    recurring = np.flatnonzero(np.isin(sources, sources[pairs[pairs[:, 0] == pairs[:, 1], 0]]))
+    edges.append(np.column_stack([recurring, np.unique(sources, return_index=True)[1][sources[recurring]]]))
     for step in range((stop - first).max(initial=0)):
         more = first + step < stop
         a, b = timed[more], timed[order[first[more] + step]]
@@ -93,10 +97,14 @@ def _find_families(tracks: pa.Table, pairs: Ints) -> Ints:
 def _decide(tracks: pa.Table, found: Ints) -> pa.Table:
     """The rows for ``tracks``, which are whole families with the alignments ``found``."""
     own = np.column_stack([tracks["number"].to_numpy().searchsorted(found[:, :2]), found[:, 2:]])
-    alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist()]
+    alignments = [Alignment(a, b, bool(mirrored), offset) for a, b, mirrored, offset in own.tolist() if a != b]
     replaced = set(np.flatnonzero(tracks["replaced"]).tolist())
-    rows = decide_samples(join_signatures(tracks), alignments, dict(enumerate(parse_tracks(tracks))), replaced)
-    return pa.Table.from_pylist(list(rows), SCHEMA)
+    parsed = dict(enumerate(parse_tracks(tracks)))
+    rows = list(decide_samples(join_signatures(tracks), alignments, parsed, replaced)) if alignments else []
+    if len(marked := own[own[:, 0] == own[:, 1], 0]):
+        sources = number_sources(tracks)
+        rows = leave_out_repeats(tracks.filter(np.isin(sources, sources[marked])), rows)
+    return pa.Table.from_pylist(rows, SCHEMA)
 
 
 def _join(tables: list[pa.Table]) -> pa.Table:

@@ -20,6 +20,7 @@ from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sources import hash_texts
 from faceloom.shards._matching.copies import Alignment, Ints, find_alignments, to_array
 from faceloom.shards._matching.exchange import Addressed, Parcel, address, receive, remove_parcels, send
+from faceloom.shards._matching.recurrences import mark_recurring
 from faceloom.shards._matching.stripes import Stripes
 from faceloom.shards._matching.tracks import (
     EXTRACT,
@@ -46,7 +47,10 @@ _Work = Callable[[pa.Table, Ints], pa.Table]
 
 @dataclass(frozen=True)
 class Found:
-    """All ``alignments[N, 4]``, in order. The first ``known`` tracks were searched when the dataset had checksum ``base``."""
+    """All ``alignments[N, 4]``. The first ``known`` tracks were searched when the dataset had checksum ``base``.
+
+    A track that is aligned with itself repeats something of its own source.
+    """
 
     alignments: Ints
     known: int = 0
@@ -61,6 +65,7 @@ class Search:
 
     def __init__(self, root: Path, record: DatasetRecord) -> None:
         self._root, self._checksum, self._versions = root.absolute(), record.checksum, list_versions(root, record)
+        self._replays = bool(record.config.get("edits", {}).get("replays"))
         self._samples = {shard.part: shard.samples for shard in record.shards}
         # With this record, no task has to list a folder or to load the list of shards.
         self._catalogue = Catalogue(self._root, record.model_copy(update={"ledger": self._versions, "shards": ()}))
@@ -83,12 +88,13 @@ class Search:
         """Compare the new tracks with all. A small dataset is searched as a whole."""
         if self._whole is not None:
             sources = number_sources(self._whole)
-            return Found(to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else []))
+            found = to_array(find_alignments(join_signatures(self._whole), sources) if sources.any() else [])
+            return Found(np.concatenate([found, mark_recurring(self._whole)]) if self._replays else found)
         done, before = self._recall()
         old, new = list(self._cut(self._parts[:done])), list(self._cut(self._parts[done:]))
         starts = self._starts[[each.start for each in old + new]]
         remove_parcels(self._root)
-        results = Stripes(self._root, self._catalogue, old + new, starts, len(old)).find()
+        results = Stripes(self._root, self._catalogue, old + new, starts, len(old), self._replays).find()
         found = np.concatenate([before.alignments, *results])
         remove_parcels(self._root)
         found = found[np.lexsort((found[:, 1], found[:, 0]))]

@@ -19,6 +19,7 @@ from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._matching.copies import _HALF, Ints, _portion, _walk, find_alignments, to_array
 from faceloom.shards._matching.exchange import Addressed, Parcel, address, receive, send
+from faceloom.shards._matching.recurrences import mark_recurring
 from faceloom.shards._matching.tracks import SOURCE, join_signatures, number_sources, read_tracks
 
 _SIGNATURE = ["looks", "faces", "motion"]
@@ -39,6 +40,7 @@ class Stripes:
     parts: Sequence[range]
     starts: Ints
     old: int
+    replays: bool = False
 
     def find(self) -> Iterator[Ints]:
         """For each new stripe, its alignments ``[N, 4]`` with itself and all before it. The caller removes the parcels."""
@@ -85,10 +87,13 @@ class Stripes:
         stripe, parcels = job
         own = self._read(stripe)
         groups = _gather(receive(self.root, parcels), max(_LEAST_GUESTS, len(own)))
-        return np.concatenate([_align([], own), *(_align(guests, own) for guests in groups)])
+        return np.concatenate(
+            [_align([], own, self.replays), *(_align(guests, own, self.replays) for guests in groups)]
+        )
 
     def _read(self, stripe: int) -> pa.Table:
-        tracks = read_tracks(self.catalogue, [*SOURCE, *_SIGNATURE], self.parts[stripe])
+        columns = [*SOURCE, *_SIGNATURE, *("start_s", "samples") * self.replays]
+        tracks = read_tracks(self.catalogue, columns, self.parts[stripe])
         return tracks.append_column("number", [self.starts[stripe] + np.arange(len(tracks))])
 
     def _locate(self, tracks: Ints) -> Ints:
@@ -106,10 +111,17 @@ def _gather(tables: Iterable[pa.Table], rows: int) -> Iterator[list[pa.Table]]:
         yield some
 
 
-def _align(guests: Sequence[pa.Table], own: pa.Table) -> Ints:
+def _align(guests: Sequence[pa.Table], own: pa.Table, replays: bool) -> Ints:
     """The alignments between ``guests`` and the later tracks ``own``; without guests, those among ``own``."""
     tracks = pa.concat_tables([*guests, own])
     ours = np.arange(len(tracks)) >= len(tracks) - len(own) if guests else None
-    found = to_array(find_alignments(join_signatures(tracks), number_sources(tracks), ours, pairwise=True))
+    sources = number_sources(tracks)
+    found = to_array(find_alignments(join_signatures(tracks), sources, ours, pairwise=True))
+    if replays:
+        shared = sources if ours is None else np.intersect1d(sources[ours], sources[~ours])
+        rows = np.flatnonzero(np.isin(sources, shared))
+        marks = mark_recurring(tracks.take(rows))
+        marks[:, :2] = rows[marks[:, :2]]
+        found = np.concatenate([found, marks])
     found[:, :2] = tracks["number"].to_numpy()[found[:, :2]]
     return found

@@ -47,6 +47,7 @@ SETTINGS = {
     "run.block_clips": 2,
     "crop.max_upscale": 8,  # for stills
     "overlays.find": False,
+    "edits.replays": False,  # takes run forwards and backwards
     "sample_video.preset": "ultrafast",
     "character.min_face_px": 40,
     "motion.max_roll_deg": 40,

@@ -16,6 +16,7 @@ from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.shards._format.signatures import Signature, write_signatures
 from faceloom.shards._format.worse_copies import base_of, left_out, read_copies
+from faceloom.shards._matching import search
 from faceloom.shards._matching.best_copies import choose_best_copies
 from faceloom.shards._matching.tracks import EXTRACT
 from faceloom.shards._removing.takedown import Request
@@ -58,12 +59,12 @@ def video(name, shows=(0, 12), windows=(0.5,), *, of=TALK, px=300, fps=30, rejec
     return [replace(rows[0], stretches=stretches), *further], copy(noise, of, *shows)
 
 
-def built(root, *videos, keep="best"):
+def built(root, *videos, keep="best", replays=True):
     """A dataset with a part for each video, after the search. If there is one already, it has grown."""
     continues = (DatasetRecord.load(root).checksum,) if (root / RECORD_NAME).exists() else ()
     record = ledgers.write_whole_dataset(root, [rows for rows, _ in videos])
     manifest = record.manifest.of(record.manifest.sha256, 0, 1, (1,) * len(videos))
-    config = record.config | {"copies": {"keep": keep}}
+    config = record.config | {"copies": {"keep": keep}, "edits": {"replays": replays}}
     record.model_copy(update={"config": config, "continues": continues, "manifest": manifest}).save(root)
     for part, (rows, signature) in enumerate(videos):
         write_signatures(root, part, [(rows[0].clip.clip_id, signature)])
@@ -240,3 +241,30 @@ def test_a_damaged_table_is_not_taken_for_an_empty_one(tmp_path, run):
     (root / "copies.parquet").unlink()
     assert run("copies", root)[0] == 0
     assert trained_on(root) == ids(CAMERA)
+
+
+def repeats(root):
+    return {row["clip_id"]: row["better_samples"] for row in left_out(read_copies(root)).to_pylist()}
+
+
+@pytest.mark.parametrize("stripe", [20_000, 1])
+def test_a_teaser_gives_way_to_its_take_in_a_later_piece(tmp_path, monkeypatch, stripe):
+    monkeypatch.setattr(search, "_STRIPE", stripe)
+    teaser, between = video("a.mp4", (6, 12), (6.5,)), video("a.mp4", (20, 40), (20, 26, 32), at_s=6)
+    take = video("a.mp4", (0, 12), (0.5, 6), at_s=600)
+    teaser = teaser[0], Signature(take[1].faces[36:] ^ np.uint64(5), take[1].motion[36:], None)
+    assert not repeats(built(tmp_path / "new", teaser, between))
+    assert repeats(built(tmp_path / "new", teaser, between, take)) == {ids(teaser)[0]: ids(take)[1:]}
+    footage = {row["clip_id"]: row["footage"] for row in read_copies(tmp_path / "new").to_pylist()}
+    assert footage[ids(teaser)[0]] == footage[ids(take)[0]] != footage[ids(between)[0]]
+    assert not repeats(built(tmp_path / "begun", teaser, between, take, replays=False))
+
+
+def test_of_a_loop_and_its_proxy_one_sample_stays(tmp_path):
+    loop = [video("a.mp4", (0, 6), at_s=at_s) for at_s in (0, 6, 12)]
+    first, *others = ids(*loop, PROXY)
+    assert repeats(built(tmp_path, *loop, PROXY)) == {other: [first] for other in others}
+
+
+def test_listed_spans_that_overlap_are_no_repeats(tmp_path):
+    assert not repeats(built(tmp_path, video("a.mp4"), video("a.mp4", (1, 9), (1,), at_s=1)))

@@ -63,7 +63,7 @@ def search_blocks(root, blocks, monkeypatch):
     monkeypatch.setattr(_tasks, "_map_here", lambda work, jobs: (cost.update(tasks=1) or work(job) for job in jobs))
     monkeypatch.setattr(DatasetRecord, "checksum", "")
     shards = [SimpleNamespace(part=part, samples=IN_BLOCK) for part in range(blocks)]
-    found = search.Search(root, DatasetRecord.model_construct(shards=shards)).find().alignments
+    found = search.Search(root, DatasetRecord.model_construct(shards=shards, config={})).find().alignments
     expected = find_alignments(tracks.join_signatures(table), np.arange(count) // 10, pairwise=True)
     assert found.tolist() == list(map(list, expected))
     assert len(found) > count // 15

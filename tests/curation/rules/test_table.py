@@ -14,6 +14,7 @@ from tests.curation.expression_json import from_json
 # Thresholds for rules that are off by default, by section and setting. Here, every rule is on.
 SWITCHED_ON: dict[str, dict[str, float]] = {
     "character": {"max_silhouette_share": 0.05, "max_passer_share": 0.02},
+    "quality": {"max_held_s": 0.45, "max_clipped_share": 0.3, "min_contrast": 0.4, "max_colour_jump": 0.1},
     "people": {"max_photo_distance": 0.6},
     "sound": {"min_speech_share": 0.5, "max_still_lips_share": 0.2, "min_sync_gain": 0.1, "max_offset_ms": 120},
     "text": {"max_share": 0.01, "max_face_share": 0.05},
@@ -57,6 +58,8 @@ GOOD = {
     "shot_run_s": 8.0,
     "single_run_s": 8.0,
     "ungraded": 0.0,
+    **dict.fromkeys(("held_s", "replayed_share", "clipped_share", "colour_jump"), 0.0),
+    "contrast": 0.7,
     "combed_share": 0.0,
     "windows": 3.0,
     "outside_share": 0.0,
@@ -149,6 +152,11 @@ TABLE = [
     ("other_face", {"other_in_crop": 0.0}, {"other_in_crop": 0.1}, 0.1, 0),
     ("other_body", {"silhouette_share": 0.05}, {"silhouette_share": 0.1}, 0.1, 0.05),
     ("frozen", {"frozen_share": 0.3}, {"frozen_share": 0.31}, 0.31, 0.3),
+    ("held", {"held_s": 0.45}, {"held_s": 0.5}, 0.5, 0.45),
+    ("replayed", {"replayed_share": 0}, {"replayed_share": 0.1}, 0.1, 0),
+    ("overexposed", {"clipped_share": 0.3}, {"clipped_share": 0.4}, 0.4, 0.3),
+    ("washed_out", {"contrast": 0.4}, {"contrast": 0.3}, 0.3, 0.4),
+    ("colour_jump", {"colour_jump": 0.1}, {"colour_jump": 0.2}, 0.2, 0.1),
     ("blurred", {"sharpness": 30.0}, {"sharpness": 29.0}, 29, 30),
     ("passer", {"passer_share": 0.02}, {"passer_share": 0.1}, 0.1, 0.02),
     ("overlay", {"overlay_share": 0.0}, {"overlay_share": 0.01}, 0.01, 0),

@@ -272,3 +272,35 @@ def test_a_jolt_of_the_camera_leaves_one_shot(select, talk):
     frames = [*talk[:24], *np.roll(talk[24:48], 12, axis=2)]
     assert not select(frames, "edits.recheck=false").chosen
     assert len(select(frames).chosen) == 1
+
+
+def kept_s(selection):
+    return [each.lane.sampling.times_s[[each.window.start, each.window.stop - 1]] for each in selection.chosen]
+
+
+@pytest.mark.parametrize(
+    ("spoil", "rule"),
+    [
+        (lambda frames: [*frames[:45], *frames[45:10:-1]], "replayed"),
+        (lambda frames: [*frames[:45], *[frames[45]] * 16, *frames[45:80]], "held"),
+        (
+            lambda frames: [*frames[:45], *(cv2.multiply(each, (1.08, 1, 0.9, 0)) for each in frames[45:80])],
+            "colour_jump",
+        ),
+    ],
+    ids=["boomerang", "freeze", "white balance"],
+)
+def test_no_window_spans_a_fault_in_time(select, talk, spoil, rule):
+    selection = select(
+        spoil(talk), "overlays.find=false", "edits.find=false", "shots.min_content=255", "quality.max_frozen_share=1"
+    )
+    assert kept_s(selection)
+    assert not any(first < 46 / FPS < last for first, last in kept_s(selection))
+    assert rule in rules(selection)
+
+
+@pytest.mark.parametrize(("gain", "lift", "rule"), [(2.2, 0, "overexposed"), (0.3, 140, "washed_out"), (0.7, 0, None)])
+def test_bad_exposure_is_named_as_such(select, talk, gain, lift, rule):
+    frames = [cv2.convertScaleAbs(each, alpha=gain, beta=lift) for each in talk[:42]]
+    selection = select(frames, "overlays.find=false")
+    assert rule in rules(selection) if rule else selection.chosen

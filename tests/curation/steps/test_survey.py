@@ -242,9 +242,10 @@ def in_s_log3(frames):
         (in_s_log3, 1),
         (lambda frames: frames, 0),
         (lambda frames: 0.5 * frames, 0),
+        (lambda frames: 8 + 0.5 * frames + 0.2 * frames.mean(axis=3, keepdims=True), 0),
         (lambda frames: 20 + 0.6 * frames.mean(axis=3, keepdims=True).repeat(3, axis=3), 0),
     ],
-    ids=["log", "graded", "dark", "black and white"],
+    ids=["log", "graded", "dark", "muted", "black and white"],
 )
 def test_only_log_footage_looks_ungraded(decide, man, tmp_path, look, ungraded):
     decision = decide(write(tmp_path, look(talking(man, 3)).astype(np.uint8)), "quality.grading=true")[0][0]
