@@ -31,8 +31,8 @@ _RULES_OF = {
     "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror company_people_behind",
     "overlay": "overlay inset text face_text",
     "poor picture": "picture_dark picture_blocky picture_enlarged picture_soft blurred upscale damaged "
-    "stereo_3d swapped_colours",
-    "still": "frozen motion too_few_frames poster",
+    "stereo_3d swapped_colours overexposed washed_out colour_jump",
+    "still": "frozen held replayed motion too_few_frames poster",
 }
 """For each fault, the rules that give a true reason."""
 

@@ -15,6 +15,7 @@ from faceloom.landmarks.record import LandmarkRecord
 
 _TURNS = (2.0, 0.58), (1.0, 0.68), (0.5, 0.8)
 """Seconds on each side of a turn, and their least likeness."""
+_FURTHER = 0.85  # this share of it is enough once a turn is sure, because a calm moment shows little but noise
 _LOOP_S, _LOOP = 2.0, 0.76
 _PERIODS_S = 0.4, 8.0  # what comes again later is in another clip, and is found as a copy
 _GOES_ON = 0.3  # a replay lasts until a second has less likeness
@@ -48,21 +49,24 @@ def find_replays(
             again = slice(start * step, (stop + length - 1) * step)
             shown_s[lag:][again] = changes.times_s[:-lag][again]
     turned = np.zeros(count, bool)
-    for before, after in sorted(set(_find_turns(forth, back, fps))):
+    is_boomerang = any(_find_turns(forth, back, fps))
+    for before, after in set(_find_turns(forth, back, fps, _FURTHER)) if is_boomerang else ():
         likeness = _compare(forth[after:], back[before::-1])
         ends = np.flatnonzero(_average(likeness, second) < _GOES_ON)
         turned[after : after + (ends[0] + second // 2 if len(ends) else len(likeness))] = True
     return np.where(turned, np.inf, shown_s)[changes.times_s.searchsorted(times_s)]
 
 
-def _find_turns(forth: np.ndarray, back: np.ndarray, fps: float) -> Iterator[tuple[int, int]]:
+def _find_turns(forth: np.ndarray, back: np.ndarray, fps: float, share: float = 1.0) -> Iterator[tuple[int, int]]:
     """The frames before and after each turn. They are one if the last picture is shown twice."""
     for reach_s, least in _TURNS:
         reach = round(reach_s * fps)
         for gap in (0, 1) if (count := len(forth) - 2 * reach) > 0 else ():
             steps = range(round(_STEP_S * fps), reach, max(1, round(fps / 15)))
             pairs = [_compare(forth[reach + gap + step :][:count], back[reach - step :]) for step in steps]
-            yield from ((at, at + gap) for at in (reach + np.flatnonzero(np.mean(pairs, axis=0) >= least)).tolist())
+            yield from (
+                (at, at + gap) for at in (reach + np.flatnonzero(np.mean(pairs, axis=0) >= share * least)).tolist()
+            )
 
 
 def _locate_change(changes: Changes, face: np.ndarray) -> np.ndarray:

@@ -29,6 +29,7 @@ pytestmark = pytest.mark.e2e
 CHEAP = (
     *BARE,
     *sets("run.face.workers=1", "run.flow.workers=1", "overlays.find=false", "motion.min_head_range_deg=0.1"),
+    *sets("edits.replays=false"),  # her last second runs backwards
 )
 
 
