@@ -39,7 +39,7 @@ from faceloom.curation.footage.containers import (
 from faceloom.curation.footage.fields import deinterlaced
 from faceloom.curation.footage.frame_skipping import SPARING_CODEC, _decode_chosen
 from faceloom.curation.footage.seeking import SAME_INSTANT_S, frames_from
-from faceloom.storage._file_kinds import ANIMATED, HEAD_BYTES, explain_stand_in, is_animated
+from faceloom.storage._file_kinds import ANIMATED, HEAD_BYTES, LFS_POINTER, explain_stand_in, is_animated
 
 
 class VideoConfig(Section):
@@ -84,8 +84,12 @@ class EmptyFileError(VideoError):
     """The file has zero bytes."""
 
 
+class LfsPointerError(VideoError):
+    """Git LFS has not fetched the file."""
+
+
 class NotFootageError(VideoError):
-    """The file is a pointer, an error page or an animated picture. Trying again does not help."""
+    """The file is something else, such as an error page or an animated picture. Trying again does not help."""
 
 
 class NoVideoStreamError(VideoError):
@@ -236,7 +240,7 @@ def _opened(path: str, *, decode: bool = True, salvage: bool = False) -> Iterato
     if status.st_size == 0:
         raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
     if told := ANIMATED if is_animated(head) and head.startswith((b"RIFF", b"\x89PNG")) else explain_stand_in(head):
-        raise NotFootageError(f"{path} {told}")
+        raise (LfsPointerError if told == LFS_POINTER else NotFootageError)(f"{path} {told}")
     try:
         container = open_footage(path, decode=decode, salvage=salvage)
     except av.ArgumentError:

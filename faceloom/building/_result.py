@@ -107,7 +107,7 @@ def describe_failure(result: BuildResult) -> str | None:
 def may_retry(result: BuildResult) -> bool:
     """Whether a failed clip might pass with the same file. A build notices by itself that a file was replaced."""
     errors = {reason.name for reason in (*result.reasons, *result.photo_reasons) if reason.outcome == "failed"}
-    return bool(result.failed) and errors != {"NotFootageError"}
+    return bool(result.failed) and not (errors and errors <= {"LfsPointerError", "NotFootageError"})
 
 
 def keep_account(root: Path, ledger: Sequence[str], account: Account) -> None:

@@ -25,9 +25,10 @@ _ANIMATION = re.compile(
     rb"RIFF....WEBPVP8X....(.)|\x89PNG(?:(?!IDAT).)*\0\x08acTL|\0...ftypavis|GIF89a.*NETSCAPE2", re.DOTALL
 )
 ANIMATED = "is an animated picture, which is not read; convert it to MP4"
+LFS_POINTER = "is only a Git LFS pointer, so get the file with: git lfs pull"
 _STAND_INS = {
-    rb"version https://(?:git-lfs|hawser)": "is only a Git LFS pointer; get the file with: git lfs pull",
-    rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer; get the file with: git annex get",
+    rb"version https://(?:git-lfs|hawser)": LFS_POINTER,
+    rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer, so get the file with: git annex get",
     rb"(?:<\?xml[^>]*>\s*)?<(?:!|html|head|body|title|script|meta|h1|div)": "is a web page; download it again",
     rb"(?:<\?xml[^>]*>\s*)?<Error|\{\s*\"|[ -~]{0,200}(?:not found|denied|forbidden|unauthorized|restricted|expired"
     rb"|too many requests|invalid username)": "is a server's message in place of the file; download it again",

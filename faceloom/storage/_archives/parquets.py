@@ -53,7 +53,8 @@ def scan_parquet(parts: Parts) -> Iterator[Entry]:
             for each in unused:
                 yield Entry(each, problem="is a column that is not taken for the captions; name it 'caption' if it is")
             for number, entry in enumerate(each for each, _ in _scan_groups(parts, table.metadata, at) if each):
-                stem, suffix = _name_row(row := next(rows, {}), heading, number)
+                row: dict[str, Any] = next(rows, {})
+                stem, suffix = _name_row(row, heading, number)
                 while stem in taken:
                     stem += f"-{number:06}"
                 taken.add(stem)

@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 
 from faceloom.curation._pipeline.fetch import _Sources
-from faceloom.curation.footage.video import NotFootageError
+from faceloom.curation.footage.video import LfsPointerError, NotFootageError
 from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._stamps import read_stamps
 from faceloom.errors import UserError
@@ -188,7 +188,7 @@ def test_damage_in_parquet_is_a_fault_of_the_archive(tmp_path, compression):
     ],
 )
 def test_what_a_download_left_is_named(tmp_path, name, text, told):
-    with pytest.raises(NotFootageError, match=told):
+    with pytest.raises(LfsPointerError if text == POINTER else NotFootageError, match=told):
         _Sources(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
 
 
