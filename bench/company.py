@@ -18,8 +18,9 @@ from PIL import Image
 
 from bench.refitting import add_source_option, store_version
 from faceloom.curation._vision.character import CharacterConfig
+from faceloom.curation._vision.patches import load_describer
 from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE, SilhouetteFinder
-from faceloom.curation.measure._company import Company, load_describer, measure_share
+from faceloom.curation.measure._company import Company, measure_share
 
 _OUTLINES = "annotations/instances_*.json"
 _PX = 256

@@ -47,7 +47,7 @@ def store_version(
     origins, licences = (_count_files(each[key] for each in inputs) for key in ("origin", "licence"))
     for row in (models.files()[network] for network in networks):
         inputs.append({"file": row.file, "sha256": row.sha256, "origin": f"model {row.name}", "licence": row.licence})
-    version = list_versions(name)[-1] + 1
+    version = max(list_versions(name), default=0) + 1
     write(path := locate_weights(name, version))
     about = About(models.file_sha256(path), origins, licences, inputs)
     locate_weights(name, version, ABOUT).write_text(json.dumps(asdict(about), indent=1) + "\n")

@@ -27,6 +27,7 @@ curate:
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
     thorough: true               # default false; also brief captions, stickers and borders
+    probe: true                  # default false; a network checks each crop, and what it finds moves the crop
   crop:
     search: true                 # default false; the crop that shows least of other people and of doubtful overlays
     max_upscale: 1.5             # default 1.333; for sources just below 360p, and to leave something out

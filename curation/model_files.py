@@ -6,7 +6,7 @@ from faceloom.curation._features.face_tokens import fetch_encoder
 from faceloom.curation._networks.dlib_resnet import DLIB_FILE
 from faceloom.curation._vision.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation._vision.silhouettes import SEGMENTATION_FILE
-from faceloom.curation.config import CurationConfig, built_in, own_measures
+from faceloom.curation.config import CurationConfig, _list_packaged, built_in, own_measures
 from faceloom.curation.measure.text import TEXT_FILES
 
 
@@ -52,6 +52,11 @@ def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
 def _overlay_weights(config: CurationConfig) -> dict[str, str]:
     people = {SEGMENTATION_FILE: "overlays.thorough"} if config.overlays.thorough else {}
     return {TEXT_FILES[0]: "overlays.find", **people} if config.overlays.find else {}
+
+
+def _probes(config: CurationConfig) -> bool:
+    """A build without ``company`` must not need its network."""
+    return config.overlays.find and config.overlays.probe and "company" in _list_packaged(config)
 
 
 def _embeds(config: CurationConfig) -> bool:

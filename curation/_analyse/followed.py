@@ -52,6 +52,11 @@ class FollowedClip:
         return {}
 
     @cached_property
+    def _probed(self) -> Overlays:
+        """What the patch probe has found in the crops so far."""
+        return Overlays([], [])
+
+    @cached_property
     def _per_frame(self) -> PerFrame:
         return PerFrame(self.track, self.canonical, self.census.content)
 

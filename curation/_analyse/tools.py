@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING, Any
 from faceloom.curation._networks.text_networks import LineFinder, TextFinder
 from faceloom.curation._vision.faces import FaceFinder
 from faceloom.curation._vision.overlay_search import OverlaySearch
+from faceloom.curation._vision.patches import PatchProbe
 from faceloom.curation._vision.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
 from faceloom.curation.config import CurationConfig, _served, built_in, own_measures
 from faceloom.curation.measure._loading.own import Ready, worker_device
 from faceloom.curation.measure._loading.served import Ask, stand_in
 from faceloom.curation.measure.sound import SoundTools
-from faceloom.curation.model_files import _embeds, _overlay_weights
+from faceloom.curation.model_files import _embeds, _overlay_weights, _probes
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.weights.models import model_path, user_path
@@ -39,6 +40,7 @@ class FaceTools:
     _lettering: LineFinder | None = None
     _embedder: Embedder | None = None
     _overlays: OverlaySearch | None = None
+    _probe: PatchProbe | None = None
 
     @classmethod
     def load(cls, task_file: Path, config: CurationConfig, _ask: Ask | None = None) -> "FaceTools":
@@ -65,6 +67,8 @@ class FaceTools:
             loaded["_overlays"] = OverlaySearch(*files, weights=config.weights)
         elif files:
             loaded["_lettering"] = LineFinder(files[0], "overlays.find")
+        if _probes(config):
+            loaded["_probe"] = PatchProbe(config.weights)
         if _embeds(config):
             loaded["_embedder"] = Embedder(config.people.model)
         return cls(finder, read_geometry(task_file), smirk, recogniser, own=own, _silhouettes=silhouettes, **loaded)

@@ -30,11 +30,13 @@ from faceloom.curation._select.hopeless import foresee_faults
 from faceloom.curation._select.judging import Judge, WindowMeasure
 from faceloom.curation._select.measures import through
 from faceloom.curation._select.photos import select_photo
+from faceloom.curation._select.probing import Prober
 from faceloom.curation._select.selection import Chosen, Selection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
+from faceloom.curation.model_files import _probes
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards._format.analysis import Tables
 from faceloom.shards._format.decisions import Decision
@@ -256,8 +258,19 @@ class ClipPipeline:
         given = lane.followed, lane.part.probed, self._footage.reader, lane.statistics, self._measures()
         hear = partial(hearing_of, self._store, self._config.voice)
         cut = partial(self._cut_early, lane)
+        prober = None
+        if _probes(self._config) and lane.followed.overlays is not None and not all_statistics:  # not a reviewer's crop
+            probe = None if self._tools is None else self._tools._probe
+            prober = Prober(lane.followed, self._footage.reader, self._store, probe, self._config)
         return Judge(
-            *given, self._config, self._clock, all_statistics=all_statistics, others=others, hear=hear, on_taken=cut
+            *given,
+            self._config,
+            self._clock,
+            all_statistics=all_statistics,
+            others=others,
+            hear=hear,
+            on_taken=cut,
+            prober=prober,
         )
 
 

@@ -13,6 +13,7 @@ from faceloom.curation._clip_lengths import clip_s
 from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
 from faceloom.curation._select.measures import StoredMeasure, Unseen
+from faceloom.curation._select.probing import Prober
 from faceloom.curation._select.sync import late_ms
 from faceloom.curation._select.views import Hear, Shots
 from faceloom.curation.config import CurationConfig, _list_packaged
@@ -60,12 +61,13 @@ class Judge:
         others: Iterable[Shot] = (),
         hear: Hear | None = None,
         on_taken: Callable[[Candidate], None] = lambda _: None,
+        prober: Prober | None = None,
     ) -> None:
         self.on_taken = on_taken
         """Is told of a window as soon as it is taken, while its frames are still in memory."""
         self.clip, self.statistics, self.config = clip, statistics, config
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
-        self._reader, self.clock = reader, clock
+        self._reader, self.clock, self._prober = reader, clock, prober
         first, self._costly = (_list_packaged(config) & names for names in (_FIRST, _COSTLY))
         self._measures = sorted(measures, key=lambda measure: measure.name not in first)
         self._all_statistics, self._others = all_statistics, cache(lambda: list(others))
@@ -74,7 +76,8 @@ class Judge:
     @property
     def unseen(self) -> list[Unseen]:
         """Where a measure was only guessed so far."""
-        return [each for measure in self._measures if isinstance(measure, StoredMeasure) for each in measure.unseen]
+        checks = (each for each in (*self._measures, self._prober) if isinstance(each, StoredMeasure | Prober))
+        return [each for check in checks for each in check.unseen]
 
     def broken(self, window: Candidate) -> Rejected | None:
         """The first rule that ``window`` breaks, as far as it is measured."""
@@ -113,7 +116,15 @@ class Judge:
         return replace(window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.around(window)[0]._hearing)
 
     def complete(self, window: Candidate) -> Candidate:
-        """``window`` with all that the measures find."""
+        """``window`` with all that the measures find. If it passes, the probe checks its crop, and may move it."""
+        window = self._add_measures(window)
+        if self._prober is None or self.broken(window):
+            return window
+        with self.clock.step("overlays"):
+            moved = self._prober.reframe(window)
+        return moved if moved is window or self.broken(moved) else self._add_measures(moved)
+
+    def _add_measures(self, window: Candidate) -> Candidate:
         return self.noted(replace(window, statistics=window.statistics | self.measured(window)))
 
     def passed(self, window: Candidate) -> Candidate | None:

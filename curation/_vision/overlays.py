@@ -28,6 +28,9 @@ class OverlayConfig(Section):
     thorough: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """With ``find``: whether two frames a second are searched, also for stickers and borders, and a fitted model tells
     captions from text in the scene."""
+    probe: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """With ``find`` and the measure ``company``, whose network it shares: whether each crop gets a last check for graphics
+    and for the surround of an inset."""
     max_share: float = Field(0.0, ge=0, le=1)
     """Largest share of a crop that overlays may cover if no crop leaves them out. Signs and print on clothes do not count."""
 

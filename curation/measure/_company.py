@@ -2,16 +2,14 @@
 
 from collections.abc import Callable
 
-import cv2
 import numpy as np
 from pydantic import Field
 
+from faceloom.curation._vision.covers import DINO_FILE
+from faceloom.curation._vision.patches import load_describer
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.weights.models import file_sha256, model_path
-
-_MODEL = "dinov2-small"
-_SIZE, _BLOCKS = (168, 168), 9
+from faceloom.weights.models import file_sha256
 
 
 class Company(Measure):
@@ -28,7 +26,7 @@ class Company(Measure):
             "people_behind", "share", at_most="max_share", says="people in the background are found in {} of the crop"
         ),
     )
-    models = (_MODEL,)
+    models = (DINO_FILE,)
 
     def weight_hashes(self) -> list[str]:
         """The hashes of the network, and of the fitted weights."""
@@ -46,14 +44,6 @@ class Company(Measure):
         (share,) = map(self.loaded, window._frames(np.array([window.length // 2])))
         more = window._frames(np.array([1, 5]) * window.length // 6) if share else ()
         return {"share": float(np.median([share, *map(self.loaded, more)]))}
-
-
-def load_describer() -> Callable[[np.ndarray], np.ndarray]:
-    """A function from a frame (uint8 RGB ``[H, W, 3]``) to its patches, float32 ``[12, 12, 384]``."""
-    from faceloom.curation._networks.dino import Dino  # imports LiteRT
-
-    network = Dino(model_path(_MODEL, "measures.company"), _SIZE, _BLOCKS)
-    return lambda frame: network.describe(cv2.resize(frame, _SIZE, interpolation=cv2.INTER_AREA))
 
 
 def measure_share(patches: np.ndarray, fitted: np.ndarray) -> float:

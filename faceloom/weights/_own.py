@@ -29,6 +29,7 @@ class Kind(NamedTuple):
 KINDS = {
     "jumps": Kind(".json"),
     "laid_text": Kind(".json"),
+    "patches": Kind(".npy"),
     "covers": Kind(".json", ("cover",)),
     "company": Kind(".npy", ("company",)),
     "picture": Kind(".safetensors", ("picture",)),
@@ -62,6 +63,8 @@ class WeightsConfig(Section):
     """The weights that find jump cuts, for ``edits.recheck``."""
     laid_text: int = _declare_version()
     """The weights that tell captions from text in the scene, for ``overlays.thorough``."""
+    patches: int = _declare_version()
+    """The weights that find overlays and insets in a crop, for ``overlays.probe``."""
     covers: int = _declare_version()
     """The weights that find what hides mouth or eyes, for the measure ``cover``."""
     company: int = _declare_version()

@@ -1,0 +1,73 @@
+"""The last check of a crop: what the patch probe finds in it joins the lane's overlays, and the window is framed again."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from faceloom.curation._analyse.store import NotAnalysed, Store
+from faceloom.curation._analyse.tables import PATCHES
+from faceloom.curation._framing.crop import render_window
+from faceloom.curation._select.candidates import Candidate, FollowedClip, Span, _candidate
+from faceloom.curation._select.framing import _shape_of
+from faceloom.curation._select.measures import Unseen
+from faceloom.curation._select.trial import Trial
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.patches import PatchProbe
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import FrameReader
+from faceloom.curation.rules.table import first_failure
+
+_MOST_MOVES = 3
+
+
+@dataclass
+class Prober:
+    """Checks windows of ``clip``. Without a ``probe``, it guesses what the ``store`` lacks, and notes that in ``unseen``."""
+
+    clip: FollowedClip
+    reader: FrameReader
+    store: Store
+    probe: PatchProbe | None
+    config: CurationConfig
+    unseen: list[Unseen] = field(default_factory=list)
+    _settled: set[Span] = field(default_factory=set)
+    """The shots that keep their shape, because a window has passed in it."""
+
+    def reframe(self, window: Candidate) -> Candidate:
+        """``window`` itself if its crop is clean. Else a new one, not yet measured, which may break the rule ``overlay``."""
+        clip, config, span = self.clip, self.config, (window.start, window.stop)
+        shot = next(each for each in clip.shots(config.character.max_gap) if each[0] <= window.start < each[1])
+        for _ in range(_MOST_MOVES):
+            if not any(found := self._find(window)):
+                break
+            clip._probed.sure.extend(found.sure)
+            clip._probed.doubtful.extend(found.doubtful)
+            if found.sure and shot in clip._shapes and shot not in self._settled:
+                clip._shapes[shot] = _shape_of(clip, span, config)
+            before, window = window, _candidate(clip, Trial(clip, shot, span, config), config)
+            if first_failure(window.statistics, config):
+                return window
+            if window.crop == before.crop:
+                break
+        self._settled.add(shot)
+        return window
+
+    def _find(self, window: Candidate) -> Overlays:
+        sampling, part, crop = self.clip.sampling, slice(window.start, window.stop), window.crop
+        times_s, indices, is_edited = sampling.times_s[part], sampling.indices[part], bool(window._overlays)
+        bare = replace(crop, x=crop._region[0], w=crop._region[2])  # our own bars are no surround
+
+        def show(at: np.ndarray) -> Iterable[np.ndarray]:
+            return (render_window(frame, bare) for frame in self.reader.frames(indices[at], keep=indices))
+
+        def find() -> Overlays:
+            assert self.probe is not None
+            return self.probe.find(show, times_s, crop._region, is_edited=is_edited)
+
+        try:
+            return self.store.get(PATCHES, [times_s, crop, is_edited, self.config.weights.hash_refits("patches")], find)
+        except NotAnalysed:
+            self.unseen.append(Unseen(PATCHES.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps))
+            stored = {box: None for each in self.store.earlier(PATCHES) for box in each.sure}
+            return Overlays([box for box in stored if box not in self.clip._probed.sure], [])
