@@ -38,14 +38,15 @@ class Prober:
         """``window`` itself if its crop is clean. Else a new one, not yet measured, which may break the rule ``overlay``."""
         clip, config, span = self.clip, self.config, (window.start, window.stop)
         shot = next(each for each in clip.shots(config.character.max_gap) if each[0] <= window.start < each[1])
-        for _ in range(_MOST_MOVES):
+        for moves in range(_MOST_MOVES + 1):
             if not any(found := self._find(window)):
                 break
             clip._probed.sure.extend(found.sure)
             clip._probed.doubtful.extend(found.doubtful)
             if found.sure and shot in clip._shapes and shot not in self._settled:
                 clip._shapes[shot] = _shape_of(clip, span, config)
-            before, window = window, _candidate(clip, Trial(clip, shot, span, config), config)
+            kept = window.crop if moves == _MOST_MOVES else None  # no crop passes unchecked
+            before, window = window, _candidate(clip, Trial(clip, shot, span, config, kept), config)
             if first_failure(window.statistics, config):
                 return window
             if window.crop == before.crop:
@@ -55,7 +56,8 @@ class Prober:
 
     def _find(self, window: Candidate) -> Overlays:
         sampling, part, crop = self.clip.sampling, slice(window.start, window.stop), window.crop
-        times_s, indices, is_edited = sampling.times_s[part], sampling.indices[part], bool(window._overlays)
+        times_s, indices = sampling.times_s[part], sampling.indices[part]
+        how = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed.sure)}
         bare = replace(crop, x=crop._region[0], w=crop._region[2])  # our own bars are no surround
 
         def show(at: np.ndarray) -> Iterable[np.ndarray]:
@@ -63,10 +65,10 @@ class Prober:
 
         def find() -> Overlays:
             assert self.probe is not None
-            return self.probe.find(show, times_s, crop._region, is_edited=is_edited)
+            return self.probe.find(show, times_s, crop._region, **how)
 
         try:
-            return self.store.get(PATCHES, [times_s, crop, is_edited, self.config.weights.hash_refits("patches")], find)
+            return self.store.get(PATCHES, [times_s, crop, how, self.config.weights.hash_refits("patches")], find)
         except NotAnalysed:
             self.unseen.append(Unseen(PATCHES.name, float(times_s[0]), float(times_s[-1]) + 1 / sampling.fps))
             stored = {box: None for each in self.store.earlier(PATCHES) for box in each.sure}

@@ -53,16 +53,23 @@ class PatchProbe:
         self._describe, self._fitted = load_describer(), np.load(weights.locate("patches"), allow_pickle=False)
 
     def find(
-        self, show: Callable[[np.ndarray], Iterable[np.ndarray]], times_s: np.ndarray, crop: Region, *, is_edited: bool
+        self,
+        show: Callable[[np.ndarray], Iterable[np.ndarray]],
+        times_s: np.ndarray,
+        crop: Region,
+        *,
+        is_edited: bool,
+        is_strict: bool = False,
     ) -> Overlays:
         """What the frames at ``times_s[T]`` have in ``crop``, in source px. ``show`` gives those at some positions, cropped.
 
         It looks at the middle frame, or at two if the window ``is_edited``, and at all three if it finds anything.
+        With ``is_strict``, a doubtful surround is sure: the rest of one is less plain than the whole.
         """
         found, thirds_s = Overlays([], []), np.linspace(times_s[0], times_s[-1], 4).tolist()
         for thirds in ([0, 2], [1]) if is_edited else ([1], [0, 2]):
             for third, frame in zip(thirds, show((2 * np.array(thirds) + 1) * len(times_s) // 6), strict=True):
-                for is_sure, corners in _locate(weigh_patches(self._describe(frame), self._fitted)):
+                for is_sure, corners in _locate(weigh_patches(self._describe(frame), self._fitted), is_strict):
                     box = Box(*(np.divide(corners, GRID) * (crop[2:] * 2) + crop[:2] * 2).tolist())
                     (found.sure if is_sure else found.doubtful).append(TimedBox(box, *thirds_s[third : third + 2]))
             if not any(found):
@@ -70,11 +77,12 @@ class PatchProbe:
         return found
 
 
-def _locate(logits: np.ndarray) -> Iterator[tuple[bool, tuple[float, ...]]]:
+def _locate(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bool, tuple[float, ...]]]:
     """Whether each find in ``logits[R, C, 2]`` is sure, and its x0, y0, x1 and y1 in patches."""
     for head, score in enumerate(score_patches(logits)):
+        sure = _DOUBTFUL[head] if head and is_strict else _SURE
         # What is sure may reject, so it is only the core. Its rim just moves the crop.
-        for is_sure, limit, least, rim in (True, _SURE, _CORE[head] * score, 0), (False, _DOUBTFUL[head], 0, _RIM):
+        for is_sure, limit, least, rim in (True, sure, _CORE[head] * score, 0), (False, _DOUBTFUL[head], 0, _RIM):
             for y, row in enumerate(logits[..., head] > least if score > limit else ()):
                 yield from ((is_sure, (x0 - rim, y - rim, x1 + rim, y + 1 + rim)) for x0, x1 in runs_of(row))
 

@@ -66,10 +66,12 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
             probe(clip.path)
         )
 
-    assert decide("overlays.probe=false").chosen[0].window.crop.part_inside(tag) > 0.5
+    plain = decide("overlays.probe=false").chosen[0].window.crop
+    assert plain.part_inside(tag) > 0.5
     assert "patches" in _selected(clip, store.tables(), config).chosen[0].unseen
     moved = decide().chosen[0].window.crop
     assert not moved.part_inside(tag)
     again = _selected(clip, store.tables(), config)
     assert (again.chosen[0].window.crop, again.unseen) == (moved, [])
-    assert {each.rule for each in decide("export.sizes=[[640,360]]", "crop.max_upscale=1.15").stretches} == {"overlay"}
+    stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
+    assert {each.rule for each in stuck.stretches} == {"overlay"}
