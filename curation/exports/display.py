@@ -62,7 +62,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         if plan.record.shorter:
             lengths.update(rows["frames"].to_pylist())
         failed += table.filter(pc.equal(table["outcome"], "failed")).to_pylist()
-    fps, frames = plan.target.fps, plan.record.lengths
+    fps, frames = plan.target.fps, tuple(sorted(lengths)) or plan.record.lengths
     told = (
         f"{counted(counts['exported'], 'clip')} of {in_words(frames)} frames at {fps} per second, "
         f"{counts['left out']} left out, {counts['failed']} failed"

@@ -21,7 +21,7 @@ class Query(BaseModel):
     """What the page asks for. An empty text sets no condition.
 
     ``status`` is one of ``STATUSES``, or ``all``; without it, samples that are left out and people without any are hidden.
-    Only photos are ``rejected``. ``sort`` is ``doubt``, ``time`` or a column.
+    Only photos and frames are ``rejected``. ``sort`` is ``doubt``, ``time`` or a column.
     A ``doubtful`` person may be the same as another one, and such a clip may show somebody who was taken down.
     """
 

@@ -137,7 +137,8 @@ def _still(lookup: Lookup) -> bytes:
 def _picture(lookup: Lookup) -> bytes:
     file = lookup.job.item.file
     probed = probe_photo(str(lookup.still_file(file))) if file else lookup.source_to_show()
-    picture = next(FrameReader(shrink_photo(probed)).frames([0]))
+    at = 0 if lookup.job.item.t0_s is None else _frames_of(probed, *lookup.span)[1]
+    picture = next(FrameReader(shrink_photo(probed) if probed._photo else _scaled(probed, at, math.inf)).frames([at]))
     if lookup.job.kind == "small":
         return small_jpeg(picture)
     return bytes(cv2.imencode(".jpg", picture[..., ::-1], [cv2.IMWRITE_JPEG_QUALITY, _LARGE_QUALITY])[1])

@@ -1,4 +1,4 @@
-"""The stills of a dataset, and the photos that gave none."""
+"""The stills of a dataset, and the photos and frames that gave none."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ _OF_LEDGER = ["clip_id", "of_clip", "dataset", "source_key", "path", "outcome", 
 
 
 class Stills:
-    """Rows count the ``kept`` stills, and then the photos that are ``rejected``. Each has a ``status``.
+    """Rows count the ``kept`` stills, and then the photos and frames that are ``rejected``. Each has a ``status``.
 
     ``kept`` is what :func:`judge_stills` gives. ``used`` counts by person the stills that are trained on, and ``found`` all.
     ``behind`` has the ids that must enter the ``export``, leave it, or get another prompt.
@@ -86,7 +86,7 @@ class Stills:
 
     @cached_property
     def rejected(self) -> list[Still]:
-        """Rows of the ledger with their ``reason``, by name. They are read when they are first needed."""
+        """Rows of the ledger with their ``reason``, by name, and then frames. They are read when they are first needed."""
         if not self.wanted:
             return []
         lanes: dict[str, list[Still]] = {}
@@ -103,7 +103,17 @@ class Stills:
                     row |= {name: faces[0][name] if faces else None for name in ("person", "lane_id")}
                     row |= {"still_id": row["clip_id"], "part": part, "time_s": None, "caption": None}
                     found.append(row | {"status": "rejected", "reason": _explain(row, faces, tried)})
-        return sorted(found, key=lambda row: row["source_key"])
+        return sorted(found, key=lambda row: row["source_key"]) + self._list_rejected_frames()
+
+    def _list_rejected_frames(self) -> list[Still]:
+        """Only those of people with too few stills, because rejected frames are the usual way to good ones."""
+        served = pa.array([person for person, number in self.found.items() if number >= self.wanted], pa.string())
+        lanes = self._people.lanes.filter(pc.field("chosen") & ~pc.field("person").isin(served))
+        rows = self._table.filter(pc.field("time_s").is_valid() & (pc.field("outcome") == "rejected"))
+        rows = rows.select(["still_id", "lane_id", "source_key", "time_s", "reason", "caption"])
+        rows = rows.join(lanes.select(["lane_id", "person", "part", "clip_id"]), "lane_id", join_type="inner")
+        rows = rows.sort_by([(name, "ascending") for name in ("source_key", "time_s", "still_id")])
+        return [row | {"status": "rejected"} for row in rows.to_pylist()]
 
     @cached_property
     def ids(self) -> pa.Array:
@@ -111,7 +121,7 @@ class Stills:
         return pa.array([still["still_id"] for still in self.kept + self.rejected], pa.string())
 
     def row(self, number: int) -> Still:
-        """That still or rejected photo."""
+        """That still, or rejected photo or frame."""
         return self.kept[number] if number < len(self.kept) else self.rejected[number - len(self.kept)]
 
     def find(self, still_id: str) -> Still:
@@ -124,7 +134,7 @@ class Stills:
         """What shows that row. Raises like :meth:`find`."""
         still = self.find(still_id)
         if still["status"] == "rejected":
-            return Item(still["part"], still["clip_id"])
+            return Item(still["part"], still["clip_id"], still["time_s"], still["time_s"])
         lanes = self._people.stored
         at = pc.index(lanes["lane_id"], still["lane_id"]).as_py()
         return Item(lanes["part"][at].as_py(), lanes["clip_id"][at].as_py(), file=still["file"])

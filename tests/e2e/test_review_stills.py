@@ -19,7 +19,7 @@ def test_stills_are_seen_dropped_and_captioned_and_the_export_follows(once, brow
     out = shutil.copytree(once("stills", make_build) / "out", tmp_path / "out")
     photo, other, frame = (still_of(out, name)["still_id"] for name in ("her.jpg", "astronaut.png", ".mp4"))
     with served(out, environment=shared_cluster()) as server, opened(browser, server) as tab:
-        *stills, broken, pair, _ = tab.shown()
+        *stills, broken, pair = list(tab.shown())[:5]
         assert set(stills) == prompts(out).keys()
         assert (tab.text("#update"), tab.shown()[broken]) == ("Update export W", "not used")
         tab.go_to(broken)

@@ -1,4 +1,4 @@
-// The view of the stills, and of the photos that gave none.
+// The view of the stills, and of the photos and frames that gave none.
 
 const stillsView = {
   noun: "still",
@@ -6,7 +6,7 @@ const stillsView = {
   pictureShape: 1,
   textHeight: 82,
   nothing: "No still or photo meets these filters.",
-  statuses: { ...clipsView.statuses, "": "stills and other photos", rejected: "photos that gave no still" },
+  statuses: { ...clipsView.statuses, "": "stills and other pictures", rejected: "pictures that gave no still" },
   keys: [["K", "keep or restore the still, and go on"], ["D", "drop the still, and go on"], ["P", "drop or restore the person"],
     ["O", "keep only this person: drop everybody else"], ["E", "edit the caption"], ...KEYS_OF_MANY],
   shortcuts: { e: () => stillsView.caption.edit() },
@@ -24,10 +24,10 @@ const stillsView = {
     whereLine(card),
   ],
 
-  actions({ id: target, status, person }) {
+  actions({ id: target, status, person, time }) {
     const label = { dropped: "Restore", rejected: "Keep anyway" }[status] ?? "Keep";
     const keep = { key: "k", name: "keep", kind: "keep", label, run: () => decideAndGoOn({ action: "keep", of: "still", target }) };
-    if (status === "rejected") return person ? [keep] : [];
+    if (status === "rejected") return person && !time ? [keep] : [];
     return [
       keep,
       { key: "d", name: "drop", kind: "drop", label: "Drop", run: () => decideAndGoOn({ action: "drop", of: "still", target }) },
