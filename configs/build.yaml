@@ -30,6 +30,7 @@ curate:
     probe: true                  # default false; a network checks each crop, and what it finds moves the crop
   crop:
     search: true                 # default false; the crop that shows least of other people and of doubtful overlays
+    max_above_head: 0.28         # default none; but not at the price of a head in its lower half
     max_upscale: 1.5             # default 1.333; for sources just below 360p, and to leave something out
     min_headroom: 0.0            # default 0.1; the source may lack the top of the hair
     max_outside_share: 0.04      # default 0.1; a clip ends before the face leaves the picture
@@ -54,7 +55,8 @@ curate:
   motion:
     own: true                    # default false; what the camera does, or the noise of the landmarks, is no motion
     measure_noise: true          # default false; that noise is not guessed from the skin
-    max_yaw_deg: 40              # default 45; MediaPipe underrates large angles
+    max_yaw_deg: 60              # default 45; up to here, the landmarks stay on lips and eyes
+    max_held_yaw_deg: 40         # default none; but the face must come back
     min_lip_gap_range_cm: 0.6    # default 0.8; calm speech is motion
   window:
     tile: true                   # default false; one window after the other, not only the best ones

@@ -25,7 +25,7 @@ _RULES_OF = {
     "transition": "shot_too_short face_lost no_face blurred picture_soft picture_dark identity identity_in_shot",
     "no face": "no_face face_lost no_window poster",
     "small": "picture_enlarged face_too_small face_too_small_in_window upscale no_face",
-    "turned": "yaw pitch pitch_median roll sideways pose speed face_lost no_face no_window",
+    "turned": "yaw profile pitch pitch_median roll sideways pose speed face_lost no_face no_window",
     "covered": "cover_on_face occluded hand face_lost no_face no_window face_text",
     "cut off": "face_outside head_cut_off off_centre face_too_large padding face_lost",
     "other people": "crowd second_face second_face_in_shot other_face other_body passer poster mirror company_people_behind",

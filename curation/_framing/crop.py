@@ -48,6 +48,8 @@ class CropConfig(Section):
     search: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """With the framing ``auto`` and ``export.sizes``: whether all scales and places are searched for the crop that shows
     least of other people and of what may be an overlay. It never cuts the head for that."""
+    max_above_head: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
+    """With ``search``: at most this share of a crop's height lies above the head, unless the source allows no such crop."""
     yuv: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """Whether samples are cropped and scaled in YUV, as exported clips are. Through RGB, that takes longer and makes them
     one level of 255 darker than their source."""

@@ -24,9 +24,9 @@ _MOST_EDGES = 32  # on each side: a slide has hundreds of boxes, and the time wo
 _SPARING = 8 / 9  # of the limit on enlargement; the rest is only for a crop that needs it
 _SHOULDERS = 0.5  # in faces, below the box of the head
 _ARMS, _TRUNK = 0.7, 2.0  # in heads, beside and below the head
-# Costs, where 1 is the cost of showing the likeliest sign. The first four break a rule, or cut the head. What is forbidden
+# Costs, where 1 is the cost of showing the likeliest sign. The first five break a limit, or cut the head. What is forbidden
 # costs least of them, so that a window is rejected for the caption itself, not for a crop that flees from it.
-_ENLARGED, _CUT, _AT_EDGE, _FORBIDDEN = 1e8, 1e6, 1e4, 1e2
+_ENLARGED, _CUT, _AT_EDGE, _LOW, _FORBIDDEN = 1e8, 1e6, 1e4, 1e3, 1e2
 _FILLED = 10.0  # for a crop that is full of other people or overlays
 _UNLIKE = 0.5  # for sharing nothing with the ideal crop
 _ASIDE, _SUNK, _TIGHT = 0.1, 0.2, 0.3
@@ -55,8 +55,9 @@ def search_crop(
 
 
 def shows_head(crop: CropWindow, subject: Subject, limits: CropConfig) -> bool:
-    """Whether ``crop`` has hair, ears and chin as far as the source has them, and is not enlarged too much."""
-    return crop.upscale <= limits.max_upscale and crop.part_inside(subject._core) >= _WHOLE
+    """Whether ``crop`` has hair, ears and chin as far as the source has them, not too low and not enlarged too much."""
+    is_low = subject.place.head.y0 - crop.y > (limits.max_above_head or np.inf) * crop.h
+    return not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core) >= _WHOLE
 
 
 def _guess_body(head: Box, subject: Subject) -> list[Box]:
@@ -133,6 +134,7 @@ class _Search:
         return np.asarray(
             _CUT * (whole < _WHOLE) * (2 - whole)
             + _AT_EDGE * (at_edge | at_top)
+            + _LOW * (head.y0 - y > (self.limits.max_above_head or np.inf) * h)
             + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - _OFF_CENTRE, 0) / _ASIDE) ** 2
             + (np.maximum((head.y0 - y) / h - _ABOVE, 0) / _SUNK) ** 2
             + (np.maximum(y - head.y0, 0) / subject.face_px / _CRAMPED) ** 2

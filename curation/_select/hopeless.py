@@ -27,6 +27,7 @@ _SLACK = {
     "silhouette_share": (0.7, 0.0),
     "off_centre": (0.9, 0.0),
     "yaw_p95_deg": (1.0, -3.0),
+    "yaw_p10_deg": (1.0, -5.0),
     "upscale": (0.95, 0.0),
 }
 """The statistics that the census can estimate. A factor and a summand give the best that following the face might find."""
@@ -93,8 +94,9 @@ def _estimate(
         centred = (points * [width, height, width] - [crop.x + crop.w / 2, crop.y + crop.h / 2, 0]) / [w, h, w]
         pose = metric_landmarks(centred + np.array([0.5, 0.5, 0]), w, h, canonical, only=[0]).pose
         free = math.ceil(len(looks) / 20)  # so many may lie above the 95th percentile
-        yaw_deg = float(np.sort(np.abs(head_pose_deg(pose)[:, 0]))[-1 - free])
-        return Framed(crop, subject, around, True, export.framing == "auto").statistics | {"yaw_p95_deg": yaw_deg}
+        yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
+        turned = {"yaw_p95_deg": yaw_deg[-1 - free], "yaw_p10_deg": yaw_deg[0]}
+        return Framed(crop, subject, around, True, export.framing == "auto").statistics | turned
 
     yield measure(best := crop_of(name, subject, around, export, config))
     for size in export.sizes:

@@ -15,6 +15,7 @@ from faceloom.curation._vision.exposure import JUMP_FRAMES
 from faceloom.curation._vision.motion import (
     MOTION_STATISTICS,
     keep_own_motion,
+    measure_held_yaw_deg,
     measure_jitter_cm,
     own_motion,
     statistics_of_motion,
@@ -28,7 +29,7 @@ from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.landmarker import Region
 
 _GROUPS = {
-    **dict.fromkeys(MOTION_STATISTICS, "_motion"),
+    **dict.fromkeys((*MOTION_STATISTICS, "yaw_p10_deg"), "_motion"),
     **dict.fromkeys(("identity_shift_cm", "shot_identity_shift_cm", "identity_similarity"), "_identity"),
     **dict.fromkeys(("other_in_crop", "silhouette_share", "face_height_px", "face_frame_share"), "_framing"),
     **dict.fromkeys(("outside_share", "face_crop_share", "poster_in_crop", "mirror_in_crop"), "_framing"),
@@ -151,6 +152,8 @@ class Trial:
         clip, part, (pose, lip_gaps_cm) = self._clip, self._part, self._head
         aspects, blendshapes = clip._per_frame.mouth_aspects[part], clip.track.record.blendshapes[part]
         moved = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
+        if self._config.motion.max_held_yaw_deg is not None:
+            moved["yaw_p10_deg"] = measure_held_yaw_deg(pose)
         if not self._config.motion.own:
             return moved
         if self._config.motion.measure_noise:

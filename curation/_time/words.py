@@ -61,6 +61,7 @@ LABELS = {
     "identity_in_shot": "person changes within the shot",
     "identity_looks": "face does not look the same throughout",
     "yaw": "head turned to the side",
+    "profile": "head stays turned away",
     "pitch_median": "head held up or down",
     "pitch": "head nods too far",
     "roll": "head tilted",

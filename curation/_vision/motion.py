@@ -45,6 +45,8 @@ class MotionConfig(Section):
     """Minimum motion of the expression: mean deviation of all blendshapes over time."""
     max_yaw_deg: float = 45.0
     """How far the head may turn to the side, in degrees. 95 % of the frames must be below the limit."""
+    max_held_yaw_deg: float | None = Field(None, ge=0, exclude_if=lambda held: held is None)
+    """How far the head may stay turned to the side, in degrees. It must come back below the limit in 10 % of the frames."""
     max_pitch_deg: float = 30.0
     """How far the head may nod from its median pitch, in degrees, in 95 % of the frames. The median itself may be this far
     from level."""
@@ -157,6 +159,11 @@ def keep_own_motion(statistics: Mapping[str, float], pose: np.ndarray, jitter_cm
     if own["lip_gap_range_cm"] < _STILL_LIPS_CM:
         own |= {name: 0.0 for name, per_cm in _NOISE_PER_CM.items() if own[name] <= per_cm * jitter_cm}
     return own | {"motion_score": motion_score(own)}
+
+
+def measure_held_yaw_deg(pose: np.ndarray) -> float:
+    """The turn to the side to which the head comes back in ``pose[T, 4, 4]``, which is NaN without a face."""
+    return percentile(np.abs(head_pose_deg(pose)[:, 0]), 10)
 
 
 def measure_jitter_cm(rigid: np.ndarray) -> float:

@@ -29,6 +29,7 @@ Values = npt.NDArray[np.float64]
 _SCOPES = {rule.name: rule.scope for rule in RULES}
 _ANGLES: Final = {
     "yaw": (0, "turn to the side, degrees"),
+    "profile": (0, "turn to the side, degrees"),
     "pitch_median": (1, "nod, degrees"),
     "pitch": (1, "nod, degrees from its median"),
     "roll": (2, "tilt, degrees"),

@@ -290,7 +290,14 @@ EFFECTS: tuple[Effect, ...] = (
         "decides how many samples a clip becomes, not whether it is kept",
     ),
     Effect(
-        ("crop.mode", "crop.search", "crop.portrait_min_share", "crop.portrait_max_share", "character.silhouettes"),
+        (
+            "crop.mode",
+            "crop.search",
+            "crop.max_above_head",
+            "crop.portrait_min_share",
+            "crop.portrait_max_share",
+            "character.silhouettes",
+        ),
         "measurement",
         "decides how the frame is cropped",
         stale=_CROP,

@@ -62,6 +62,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     "identity_in_shot": ("the shape of the head changes by {} within the shot", "cm"),
     "identity_looks": ("the face's similarity to itself drops to {}", ""),
     "yaw": ("the head turns {} to the side", "°"),
+    "profile": ("the head stays turned {} or more to the side", "°"),
     "pitch_median": ("the head is held {} up or down", "°"),
     "pitch": ("the head nods by {}", "°"),
     "roll": ("the head tilts {} to the side", "°"),

@@ -163,6 +163,7 @@ _TABLE = (
     Statistic("jaw_open_range", "0..1", "window", "p95 - p5 of the jawOpen blendshape", noise=0.102),
     Statistic("expression_activity", "0..1", "window", "mean deviation of 51 blendshapes over time", noise=0.014),
     Statistic("yaw_p95_deg", "deg", "window", "p95 of |yaw|", noise=1.64),
+    Statistic("yaw_p10_deg", "deg", "window", "with motion.max_held_yaw_deg: p10 of |yaw|"),
     Statistic("pitch_median_deg", "deg", "window", "median pitch", noise=0.80),
     Statistic("pitch_p95_deg", "deg", "window", "p95 of |pitch - median|", noise=1.05),
     Statistic("roll_p95_deg", "deg", "window", "p95 of |roll|", noise=0.47),

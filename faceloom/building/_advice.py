@@ -33,6 +33,7 @@ _LEAST_SHARE = 0.01
 _STEP, _ANGLE_STEP = 1.5, 1.25
 _LIMITS = {
     "motion.max_yaw_deg": ("yaw", "pose"),
+    "motion.max_held_yaw_deg": ("profile",),
     "motion.max_pitch_deg": ("pitch", "pitch_median", "pose"),
     "motion.max_roll_deg": ("roll", "pose"),
     "motion.max_speed_deg_s": ("speed",),

@@ -26,6 +26,7 @@ _STATISTICS = (
     *("held_s", "replayed_share", "clipped_share", "contrast", "colour_jump"),
     "combed_share",
     *("slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"),
+    "yaw_p10_deg",
     "damaged",
     "photo",
 )

@@ -76,7 +76,7 @@ def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_the
     dataset, out = built(tmp_path, man, recipe, 16, 50, 53), tmp_path / "export"
     rows, told = export(dataset, out, "musubi")
     assert [numbers_in(out / f"videos/{row['clip_id']}.mp4") for row in rows] == [list(range(45)), list(range(53))]
-    assert "2 clips of 45, 53 or 81 frames" in told
+    assert "2 clips of 45 or 53 frames" in told
     assert "frames: 1 of 53, 1 of 45" in told
     frames, _ = exported_frames(out, "musubi")
     assert [row.faults for row in check(out, TARGETS["musubi"], frames)] == [(), ()]

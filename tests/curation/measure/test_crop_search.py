@@ -13,10 +13,11 @@ WIDE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)
 FACE, HEAD = (880, 300, 1040, 500), Box(856, 240, 1064, 520)
 
 
-def search(sizes=(WIDE, UPRIGHT, SQUARE), face=FACE, picture=(0, 0, 1920, 1080), **others):
+def search(sizes=(WIDE, UPRIGHT, SQUARE), face=FACE, picture=(0, 0, 1920, 1080), above=None, **others):
     around = Surroundings({kind: [] for kind in ASIDE}, searched=True, **others)
     subject = around.subject(np.array([face] * 5, float), face[3] - face[1], picture)
-    crop = search_crop(subject, around, ExportConfig(sizes=sizes, framing="auto"), CropConfig(max_upscale=1.5), 0.15)
+    limits = CropConfig(max_upscale=1.5, max_above_head=above)
+    crop = search_crop(subject, around, ExportConfig(sizes=sizes, framing="auto"), limits, 0.15)
     return crop, around.statistics(crop, subject)
 
 
@@ -51,6 +52,17 @@ def test_signs_are_worth_another_shape_but_not_a_face_in_the_corner():
     assert not any(map(search(signs=signs)[0].part_inside, signs))
     near = Box(800, 300, 850, 400)
     assert search([SQUARE], signs=[near])[0].part_inside(near)
+
+
+@pytest.mark.parametrize(
+    ("kind", "top", "avoided"), [("signs", 630, False), ("overlays", 770, True), ("overlays", 630, False)]
+)
+def test_nothing_on_the_table_is_worth_a_head_in_the_lower_half(kind, top, avoided):
+    things = [Box(x, top, x + 30, 900) for x in range(700, 1200, 40)]
+    free, held = (search([SQUARE], (920, 500, 1000, 600), above=each, **{kind: things})[0] for each in (None, 0.28))
+    assert not any(map(free.part_inside, things))
+    assert any(map(held.part_inside, things)) != avoided
+    assert held.y + held.h / 2 > 550
 
 
 def test_only_a_sure_overlay_takes_the_room_above_the_hair():

@@ -15,6 +15,7 @@ from tests.curation.expression_json import from_json
 SWITCHED_ON: dict[str, dict[str, float]] = {
     "character": {"max_silhouette_share": 0.05, "max_passer_share": 0.02},
     "quality": {"max_held_s": 0.45, "max_clipped_share": 0.3, "min_contrast": 0.4, "max_colour_jump": 0.1},
+    "motion": {"max_held_yaw_deg": 40},
     "people": {"max_photo_distance": 0.6},
     "sound": {"min_speech_share": 0.5, "max_still_lips_share": 0.2, "min_sync_gain": 0.1, "max_offset_ms": 120},
     "text": {"max_share": 0.01, "max_face_share": 0.05},
@@ -97,6 +98,7 @@ GOOD = {
     "jaw_open_range": 0.3,
     "expression_activity": 0.07,
     "yaw_p95_deg": 15.0,
+    "yaw_p10_deg": 3.0,
     "pitch_median_deg": -8.0,
     "pitch_p95_deg": 5.0,
     "roll_p95_deg": 5.0,
@@ -166,6 +168,7 @@ TABLE = [
     ("identity_in_shot", {"shot_identity_shift_cm": 0.42}, {"shot_identity_shift_cm": 0.43}, 0.43, 0.42),
     ("identity_looks", {"identity_similarity": 0.35}, {"identity_similarity": 0.34}, 0.34, 0.35),
     ("yaw", {"yaw_p95_deg": 45.0}, {"yaw_p95_deg": 45.1}, 45.1, 45),
+    ("profile", {"yaw_p10_deg": 40.0}, {"yaw_p10_deg": 41.0}, 41, 40),
     ("pitch_median", {"pitch_median_deg": -30.0}, {"pitch_median_deg": -31.0}, 31, 30),
     ("pitch", {"pitch_p95_deg": 30.0}, {"pitch_p95_deg": 31.0}, 31, 30),
     ("roll", {"roll_p95_deg": 30.0}, {"roll_p95_deg": 31.0}, 31, 30),

@@ -155,8 +155,8 @@ def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(f
     measured_here = {statistic.name for statistic in STATISTICS.values() if statistic.scope != "flow"}
     assert measured_here - findings.statistics.keys() <= {
         *("people", "other_in_crop", "silhouette_share"),  # only where every second is tried
-        *("overlay_share", "passer_share", "headroom", "off_centre", "ungraded"),  # and only in a build
         *("held_s", "replayed_share", "clipped_share", "contrast", "colour_jump"),
+        *("overlay_share", "passer_share", "headroom", "off_centre", "ungraded", "yaw_p10_deg"),  # and only in a build
         *("audio_only", "no_audio", "audio_gain_db", "photo_distance", "combed_share", "damaged", "photo"),
         *("slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"),
         "identity_similarity",
