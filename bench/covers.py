@@ -26,6 +26,7 @@ from faceloom.weights.models import model_path
 
 _DRAWINGS, _LONGEST_PX = 1800, 400
 _PENALTY = 0.03  # with less, the fit learns the drawings, and misses more real covers
+_SPOTS = [0.8, 1.4]  # what the middle of the lips and a single eye count; with more, smiles and glasses are covers
 
 Portrait = tuple[np.ndarray, np.ndarray]
 """A picture, and its landmarks ``[478, 2]`` in px."""
@@ -88,7 +89,7 @@ def main() -> None:
     if not groups:
         parser.error(f"no subfolder of {given.folder} has a picture of a face")
     if given.fit:
-        text = json.dumps(fit([*groups.values()], finder)) + "\n"
+        text = json.dumps(fit([*groups.values()], finder) | {"spots": _SPOTS}) + "\n"
         files = [file for folder in folders for file in _list_pictures(folder)]
         store_version(
             "covers", lambda path: path.write_text(text), files, given.sources, [DINO_FILE, "face_landmarker"]

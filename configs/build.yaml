@@ -82,6 +82,8 @@ curate:
     per: shot                    # default sample; the samples of a person in one shot share their tokens
   run:
     store_analysis: true         # default false; for `build --reuse` and `what-if`
+  weights:
+    covers: 2                    # default 1; also a hand on one eye, and a mouthpiece
   measures:
     company: {}                  # no people in the background
     cover: {}                    # no hand, microphone or other thing hides mouth or eyes

@@ -26,7 +26,7 @@ from faceloom.weights.node_models import bring_to_node
 
 _MOST_BLINK, _MOST_BLINK_IN_PHOTOS = 0.29, 0.55
 """A smile narrows the eyes, too. A video has other frames, so it can be judged more strictly."""
-_COVER_IN_FRAMES = 3  # so a hand beside the mouth counts, too
+_COVER_IN_FRAMES = 1.25  # so a hand beside the mouth counts, too, but a broad smile does not
 _MOST_DOWN_DEG = 20.0
 _LEAST_CLEAR, _LEAST_CLEAR_IN_PHOTOS = 0.7, 0.55
 """Of ``character.min_face_px``. Motion hides a lack of detail that one picture shows."""

@@ -15,6 +15,7 @@ DINO_FILE = "dinov2-small"
 PARTS = {"mouth": [61, 291, 0, 17, 13, 14, 40, 270, 91, 321], "eyes": [33, 133, 468, 263, 362, 473]}
 """The landmarks that are judged."""
 
+_TURNED = 0.3  # the tip of the nose is so far from the middle, as a share of the span of the eyes
 _SIDE_PX, _BLOCKS = 98, 6
 _SHOWN, _CENTRE = 0.95, (0.5, 0.44)  # of the face's box: less of the forehead, and all of the chin
 
@@ -31,7 +32,9 @@ class CoverFinder:
     def estimate(self, picture: np.ndarray, points: np.ndarray) -> dict[str, float]:
         """The hidden share of each of :data:`PARTS`. ``picture`` is uint8 RGB ``[H, W, 3]``, ``points[478, 2]`` are in px."""
         described = self.describe(picture, points)
-        return {part: float(scipy.special.expit(described[part] @ self._fit[part]).mean()) for part in PARTS}
+        hidden = {part: scipy.special.expit(described[part] @ self._fit[part]) for part in PARTS}
+        spots = np.minimum(self._fit.get("spots", 0) * _measure_spots(points, **hidden), 1)
+        return {part: float(max(hidden[part].mean(), spot)) for part, spot in zip(PARTS, spots, strict=True)}
 
     def describe(self, picture: np.ndarray, points: np.ndarray) -> dict[str, np.ndarray]:
         """What :meth:`estimate` sees at the P landmarks of each part: ``[P, 385]``. The last number is 1, for the bias."""
@@ -41,6 +44,16 @@ class CoverFinder:
         nearness = np.maximum(1 - np.abs(cells.T[..., None] - np.arange(len(patches))), 0)  # bilinear
         patches = np.dstack([patches, np.ones(patches.shape[:2])])
         return {part: np.einsum("px,py,yxd->pd", *nearness[:, at], patches) for part, at in PARTS.items()}
+
+
+def _measure_spots(points: np.ndarray, mouth: np.ndarray, eyes: np.ndarray) -> np.ndarray:
+    """What a mean dilutes: how hidden the middle of the lips is, and how much more one eye than the other; ``[2]``."""
+    across = points[263] - points[33]
+    aside = (points[4] - points[33]) @ across / (across @ across) - 0.5
+    uneven = eyes[:3].mean() - eyes[3:].mean()
+    if abs(aside) > _TURNED:  # the nose hides the far eye, and the lips border on the background
+        return np.array([0, np.sign(aside) * uneven])
+    return np.array([mouth[3:6].mean(), abs(uneven)])
 
 
 def _cut_upright(picture: np.ndarray, points: np.ndarray) -> tuple[np.ndarray, np.ndarray]:

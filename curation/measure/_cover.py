@@ -22,7 +22,7 @@ class Cover(Measure):
     mouth_share: float = Field(0.25, gt=0, le=1)
     """A frame counts as covered if more than this share of the mouth seems hidden. Pressed lips reach 0.22."""
     eyes_share: float = Field(0.35, gt=0, le=1)
-    """The same for both eyes together. 1 allows sunglasses."""
+    """The same for the eyes. 1 allows sunglasses."""
 
     name = "cover"
     statistics = {"time_s": ("s", "time in which something hides mouth or eyes")}

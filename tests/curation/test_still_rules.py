@@ -90,6 +90,7 @@ def test_a_caption_is_cropped_out_and_a_soft_or_covered_face_is_rejected(task_fi
     with closing(FaceFinder(task_file, CensusConfig())) as finder:
         picture = np.pad(picture, ((0, 160), (0, 0), (0, 0)), "edge")
         (face,) = finder.census(picture)
+        (smile,) = finder.census(smiling := fetched.frames("demo/woman.mp4")[408])
     height, width = picture.shape[:2]
     photo = replace(frame(), time_s=None, face=face, size=(width, height), content=(0, 0, width, height))
     checker = Checker(load(CurationConfig, "build"))
@@ -99,6 +100,8 @@ def test_a_caption_is_cropped_out_and_a_soft_or_covered_face_is_rejected(task_fi
 
     assert crop(picture)[3] == height
     assert crop(picture, lambda: [Box(0, height - 90, width, height)])[3] == height - 90
+
+    assert checker.find_room(replace(frame(), face=smile, size=(640, 360), content=(0, 0, 640, 360)), [smiling], {})
 
     captioned, covered = picture.copy(), picture.copy()
     for colour, thickness in (((0, 0, 0), 9), ((255, 255, 255), 3)):

@@ -419,6 +419,12 @@ def jobs(monkeypatch, temporary):
     return done
 
 
+def test_a_frame_that_gave_no_still_is_shown_at_its_time(tmp_path, source, make):
+    item = Item(0, write_rejected(tmp_path / "dataset", source), 2.0, 2.0)
+    large, still = (videos.number_of(picture(make(kind, item).read_bytes())) for kind in ("large", "still"))
+    assert large == still > 0
+
+
 def test_videos_go_first_nothing_is_made_twice_and_nothing_that_nobody_waits_for(tmp_path, source, jobs):
     clip_id = write_rejected(tmp_path / "dataset", source)
     items = [Item(0, clip_id, start_s, start_s + 0.2) for start_s in (0.0, 1.0, 2.0, 3.0, 4.0)]

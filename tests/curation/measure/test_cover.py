@@ -23,7 +23,7 @@ from tests import fetched, videos
 
 @pytest.fixture(scope="module")
 def finder():
-    return CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1))
+    return CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 2))
 
 
 @pytest.fixture(scope="module")
@@ -64,6 +64,17 @@ def test_only_what_hides_mouth_or_eyes_counts(
         cv2.circle(frame, (x, y + below_px), radius_px, (30, 30, 35), line)
     frame = (frame * light).astype(np.uint8)
     assert Cover().is_covered(finder.estimate(frame, points_of(frame))) == covered
+
+
+def test_a_mouthpiece_and_fingers_on_one_eye_count_from_the_second_version(finder, woman, points_of):
+    first = CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1))
+    playing, rubbing = woman[[0, 0]]
+    (x, y), eye = points_of(playing)[[14, 468]].astype(int).tolist()
+    cv2.line(playing, (x, y + 4), (x, y + 150), (30, 30, 35), 14)
+    cv2.line(rubbing, eye, (eye[0] - 60, eye[1] + 80), (150, 130, 125), 24)
+    for frame in (playing, rubbing):
+        hidden = [each.estimate(frame, points_of(frame)) for each in (first, finder)]
+        assert [*map(Cover().is_covered, hidden)] == [False, True], hidden
 
 
 def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_path):

@@ -87,9 +87,10 @@ def test_beyond_the_users_limit_the_calmest_window_is_unused(decide, programme, 
     assert [each.outcome for each in decided[0][0].stretches if each.rule == "limit"] == ["unused"]
 
 
-def test_a_clip_without_a_sample_is_rejected_by_the_rule_that_cost_most(decide, programme):
-    ((decision, _),) = decide(programme, "motion.max_yaw_deg=0.1")
-    assert decision.outcome.rule == "yaw"
+@pytest.mark.parametrize(("limit", "rule"), [("max_yaw_deg=0.1", "yaw"), ("max_held_yaw_deg=0", "profile")])
+def test_a_clip_without_a_sample_is_rejected_by_the_rule_that_cost_most(decide, programme, limit, rule):
+    ((decision, _),) = decide(programme, f"motion.{limit}")
+    assert decision.outcome.rule == rule
 
 
 def test_a_moment_that_breaks_a_rule_costs_only_the_windows_that_show_it(decide, man, tmp_path):
