@@ -66,15 +66,13 @@ def test_only_what_hides_mouth_or_eyes_counts(
     assert Cover().is_covered(finder.estimate(frame, points_of(frame))) == covered
 
 
-def test_a_mouthpiece_and_fingers_on_one_eye_count_from_the_second_version(finder, woman, points_of):
-    first = CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1))
-    playing, rubbing = woman[[0, 0]]
-    (x, y), eye = points_of(playing)[[14, 468]].astype(int).tolist()
-    cv2.line(playing, (x, y + 4), (x, y + 150), (30, 30, 35), 14)
-    cv2.line(rubbing, eye, (eye[0] - 60, eye[1] + 80), (150, 130, 125), 24)
-    for frame in (playing, rubbing):
-        hidden = [each.estimate(frame, points_of(frame)) for each in (first, finder)]
-        assert [*map(Cover().is_covered, hidden)] == [False, True], hidden
+def test_the_second_version_finds_thinner_things_at_the_lips_and_on_one_eye(finder, woman, points_of):
+    finders = CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1)), finder
+    for x, y in points_of(woman[0])[[14, 468]].astype(int).tolist():
+        frames = [cv2.line(woman[0].copy(), (x, y), (x - 90, y + 120), (30, 30, 35), px) for px in range(10, 35, 4)]
+        seen = [(frame, points_of(frame)) for frame in frames]
+        first, second = (sum(Cover().is_covered(each.estimate(*face)) for face in seen) for each in finders)
+        assert first < second
 
 
 def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_path):

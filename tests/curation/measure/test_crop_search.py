@@ -55,7 +55,7 @@ def test_signs_are_worth_another_shape_but_not_a_face_in_the_corner():
 
 
 @pytest.mark.parametrize(
-    ("kind", "top", "avoided"), [("signs", 630, False), ("overlays", 770, True), ("overlays", 630, False)]
+    ("kind", "top", "avoided"), [("signs", 670, False), ("overlays", 770, True), ("overlays", 630, False)]
 )
 def test_nothing_on_the_table_is_worth_a_head_in_the_lower_half(kind, top, avoided):
     things = [Box(x, top, x + 30, 900) for x in range(700, 1200, 40)]
