@@ -66,10 +66,13 @@ def test_only_what_hides_mouth_or_eyes_counts(
     assert Cover().is_covered(finder.estimate(frame, points_of(frame))) == covered
 
 
-def test_the_second_version_finds_thinner_things_at_the_lips_and_on_one_eye(finder, woman, points_of):
+def test_the_second_version_finds_smaller_things_at_the_lips_and_on_one_eye(finder, woman, points_of):
     finders = CoverFinder(fetched.model(DINO_FILE), locate_weights("covers", 1)), finder
-    for x, y in points_of(woman[0])[[14, 468]].astype(int).tolist():
-        frames = [cv2.line(woman[0].copy(), (x, y), (x - 90, y + 120), (30, 30, 35), px) for px in range(10, 35, 4)]
+    (x, y), eye = points_of(woman[0])[[14, 468]].astype(int).tolist()
+    fingers = np.roll(woman[54], (eye - points_of(woman[54])[14].astype(int))[::-1], axis=(0, 1))
+    playing = [cv2.line(woman[0].copy(), (x, y + 4), (x, y + 150), (30, 30, 35), 14)]
+    masks = (cv2.circle(np.zeros_like(fingers), eye, px, (1, 1, 1), -1) for px in range(14, 35, 4))
+    for frames in (playing, [np.where(mask, fingers, woman[0]) for mask in masks]):
         seen = [(frame, points_of(frame)) for frame in frames]
         first, second = (sum(Cover().is_covered(each.estimate(*face)) for face in seen) for each in finders)
         assert first < second
