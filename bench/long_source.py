@@ -38,7 +38,7 @@ from tests.e2e.command import kill_with_descendants, tree
 FPS, LINES = 25, 480
 CYCLE_S = 32  # a whole number of AAC frames
 SETTINGS = ("flow.model=none", "face.encoder=none", "sample_video.preset=ultrafast", "edits.replays=false")
-LOOSER = "motion.max_yaw_deg=55"
+LOOSER = "motion.max_yaw_deg=75"
 COPIED_AT = 0.8
 EVERY_S = 0.5
 
