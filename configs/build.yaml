@@ -41,7 +41,7 @@ curate:
     max_held_s: 0.45             # default none; no clip shows a freeze
     max_clipped_share: 0.3       # default none; or an overexposed face
     min_contrast: 0.42           # default none; or a washed-out picture
-    max_colour_jump: 0.1         # default none; or a jump of the white balance
+    max_colour_jump: 0.12        # default none; or a jump of the white balance
     grading: true                # default false; a note says how much looks ungraded
     judge_exports: true          # default false; no export has a clip whose frames repeat at its rate
   occlusion:

@@ -66,7 +66,9 @@ class FollowedClip:
 
     @cached_property
     def _held_s(self) -> np.ndarray | None:
-        return self.changes and measure_holds(self.changes, self.sampling.times_s, self._per_frame.boxes)
+        if self.changes is None:
+            return None
+        return measure_holds(self.changes, self.sampling.times_s, self._per_frame.boxes)
 
     @cached_property
     def _shown_before_s(self) -> np.ndarray | None:

@@ -37,8 +37,8 @@ def leave_out_repeats(tracks: pa.Table, rows: list[dict[str, Any]]) -> list[dict
     """The ``rows`` of ``copies.parquet``, with those of ``tracks``, which are whole sources that repeat themselves."""
     found = {row["clip_id"]: row for row in rows}
     for footage, track in enumerate(parse_tracks(tracks), len(rows)):
-        row = {"part": track.part, "track": track.track_id, "source_key": track.source[1], "footage": footage}
-        found |= {sample: {"clip_id": sample, **row} for sample in track.samples if sample not in found}
+        common = {"part": track.part, "track": track.track_id, "source_key": track.source[1], "footage": footage}
+        found |= {sample: {"clip_id": sample, **common} for sample in track.samples if sample not in found}
     same = scipy.cluster.hierarchy.DisjointSet(row["footage"] for row in found.values())
     worse, repeats = {row["clip_id"] for row in rows if row["better_source"]}, dict[str, list[str]]()
     current = tracks.filter(pc.invert(tracks["replaced"]))
