@@ -32,7 +32,7 @@ _RULES_OF = {
     "overlay": "overlay inset text face_text",
     "poor picture": "picture_dark picture_blocky picture_enlarged picture_soft blurred upscale damaged "
     "stereo_3d swapped_colours overexposed washed_out colour_jump",
-    "still": "frozen held replayed motion too_few_frames poster",
+    "still": "slow_motion time_lapse frozen held replayed motion too_few_frames poster",
 }
 """For each fault, the rules that give a true reason."""
 
