@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from faceloom.host._plural import counted
-from faceloom.inputs._caption_tables import CaptionTable, tidy_name
+from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
 from faceloom.inputs._captions import SEVERAL, find_captions
 from faceloom.inputs.tables import plain
 from faceloom.shards._contents.clips import ClipTable
@@ -41,7 +41,8 @@ def read_table(path: Path, clips: Collection[str], sources: Collection[str]) -> 
         starts = range(len(parts) if re.match(r"/|\w+:/|videos/", name) else folder.count("/") + 2)
         if below := [key for at in starts if (key := "/".join(parts[at:])) in sources]:
             return below[0]
-        keys = by_name.get(parts[-1], ())
+        place = f"{folder.rpartition('/')[2]}/{path.name}"
+        keys = [key for key in by_name.get(parts[-1], ()) if not crosses_splits(place, name, key)]
         ending = {key for key in keys for each in (key, key.rpartition(".")[0]) if f"/{each}".endswith(f"/{name}")}
         return ending.pop() if len(ending) == 1 else None
 
@@ -51,7 +52,11 @@ def read_table(path: Path, clips: Collection[str], sources: Collection[str]) -> 
             raise row.bad(table.captions[0], "belongs to no clip; fill in clip_id or source")
         ids = [text for each in of_ids if re.fullmatch("[0-9a-f]{16}", text := names.get(each, "").lower())]
         keys = [names[each] for each in of_keys if each in names and (not sources or names[each] in sources)]
+        if any(plain(each).startswith("source") for each in names):  # a mistyped clip does not mean its whole source
+            ids += [names[each] for each in of_ids if keys and each in names and plain(each) != "id"]
         name = (*ids, *keys, *names.values())[0]
+        if not keys and name in sources:  # a namesake may lie beside the table
+            name = find_source(name) or name
         if texts := find_captions(row.cells, table.captions):
             notes.update([SEVERAL] * (len(texts) > 1))
             if found.setdefault(name, texts[0]) != texts[0]:

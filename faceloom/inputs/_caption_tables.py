@@ -1,5 +1,6 @@
 """Reads a table that gives captions to files or clips."""
 
+import re
 import unicodedata
 from collections.abc import Iterator
 from itertools import chain, islice
@@ -16,6 +17,7 @@ _OF_FILES = (
 )
 """The surest first."""
 _JUDGED_ROWS = 100
+_SPLIT = re.compile(r"(?<![a-z])(train|test|val|dev)(?:ing|id|idation)?(?![a-z])")
 
 
 class CaptionTable:
@@ -46,6 +48,13 @@ class CaptionTable:
                 cell = cell.get("path")
             if not isinstance(cell, list | bytes) and (text := Row(row.table, row.line, {heading: cell}).text(heading)):
                 yield heading, unguarded(text)
+
+
+def crosses_splits(table: str, name: str, video: str) -> bool:
+    """Whether ``name`` in ``table`` is of another split than ``video``, by their paths. Each may have a ``0.mp4``."""
+    places = f"{table}/{name}", video
+    written, found = (_SPLIT.findall(each.rpartition("/")[0].lower()) for each in places)
+    return bool(written and found) and written[-1] not in found
 
 
 def tidy_name(text: str) -> str:

@@ -72,11 +72,13 @@ def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]
     chosen, ranked, names = [], rank_headings(headings), set(map(plain, headings))
     alike = [*ranked, *(each for each in headings if each not in ranked and _ALIKE.search(plain(each)))]
     texts = {each: [text for row in rows for text in list_captions(row.get(each))[:1]] for each in alike}
+    timed = (row.get(each) for row in rows for each in ("chunks", "words", "utterances"))  # of speech recognisers
+    is_spoken = names >= {"segments", "language"} or any(isinstance(each, list) for each in timed)
     for heading in ranked:
         if _rank(heading)[1]:
             doubts = sum(bool(no_caption(text, 0)) or not any(map(str.isalpha, text)) for text in texts[heading])
             of_upload = plain(heading) == "description" and "title" in names
-            if 3 * doubts > len(texts[heading]) or of_upload or names >= {"segments", "language"}:  # Whisper's
+            if 3 * doubts > len(texts[heading]) or of_upload or (is_spoken and plain(heading) == "text"):
                 continue
         chosen.append(heading)
     chosen.sort(key=lambda heading: not texts[heading])

@@ -13,6 +13,7 @@ import pytest
 from faceloom.building._footage import list_footage
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._recipe import Recipe
+from faceloom.curation.captions._table import read_table
 from faceloom.curation.exports._control import CONTROLS, with_control
 from faceloom.curation.exports._packing.contents import Slot
 from faceloom.curation.exports._packing.samples import _label, list_fields
@@ -104,6 +105,7 @@ def test_all_commands_read_the_same_tables(here, run, name, how):
         ({"videos.zip": BELOW, "metadata.csv": TABLES["metadata.csv"]}, "videos.zip"),
         ({"1/video.mp4": "a", "1/video.txt": A, "2/video.mp4": "b", "2/caption.txt": B}, ""),
         ({name.replace("txt", "TXT"): data for name, data in LINES.items()}, ""),
+        (BELOW | {"captions/metadata.csv": CSV("video,caption", *FLAT)}, ""),
         (LINES, "videos"),
         (LINES, "prompt.txt"),
         (
@@ -140,6 +142,8 @@ def test_in_a_bucket(tmp_path):
         ({"x/c.mp4": "c", "x/metadata.csv": "video,text\na.mp4,x"}, [None] * 3, "not used: x/metadata.csv"),
         ({"a.json": '{"text": "Hello.", "segments": [], "language": "en"}'}, [None, None], "a.json: 'text' is not"),
         ({"a.json": '{"title": "x", "description": "Subscribe"}'}, [None, None], "a.json: 'description' is not"),
+        ({"a.json": '{"text": "Prices rose.", "chunks": []}'}, [None, None], "a.json: 'text' is not"),
+        ({"a.description": "Official trailer"}, [None, None], "(1 .description)"),
         ({"a.json": '{"caption": "x'}, [None, None], "a.json: it is not valid JSON"),
         ({"c.left.mp4": "l", "c.right.mp4": "r", "c.txt": "x"}, [None, None, "x", "x"], "c.txt: every video"),
     ],
@@ -148,6 +152,36 @@ def test_what_is_unused_or_doubtful_is_named(here, files, texts, said):
     found, told = here.read(FLAT | files)
     assert found == texts
     assert said in told
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        *({other: "file_name,text\n1.mp4,wrong"} for other in ("test/metadata.csv", "ann/metadata.csv", "test.csv")),
+        {"train/l.csv": "path,text\n/m/ann/1.mp4,wrong\n/m/train/1.mp4,right\n/m/bob/1.mp4,wrong"},
+        {"l.csv": "id,path,text\n1,cat.jpg,wrong"},
+        {"l.csv": "id,video_id,text\n1,7,wrong"},
+    ],
+)
+def test_the_caption_of_an_absent_file_goes_to_no_namesake(here, tables):
+    texts, told = here.read({"train/1.mp4": "a", "train.csv": "video,text\n1.mp4,right", **tables})
+    assert texts == ["right"]
+    assert "not used" in told
+
+
+@pytest.mark.parametrize(
+    ("name", "table", "meant"),
+    [
+        ("train/metadata.csv", "file_name,text\na.mp4,x", {"train/a.mp4"}),
+        ("train/l.csv", "source,text\na.mp4,x", {"a.mp4"}),
+        ("test/metadata.csv", "file_name,text\nb.mp4,x", set()),
+        ("l.csv", "clip_id,source,caption\n1.23E+15,a.mp4,x", set()),
+    ],
+)
+def test_a_given_table_captions_only_the_source_that_it_means(tmp_path, name, table, meant):
+    sources = {"a.mp4", "train/a.mp4", "train/b.mp4"}
+    found, notes = read_table(write(tmp_path, {name: table}) / name, (), sources)
+    assert (found.keys() & sources, bool(notes)) == (meant, not meant)
 
 
 @pytest.mark.parametrize("text", ["x", "x\n\n", "x\ny\nz"])

@@ -67,7 +67,7 @@ def _group(listed: Iterable[str]) -> tuple[dict[str, list[str]], dict[str, list[
     for name in names:
         stem, _, suffix = compose(name).rpartition(".")
         (key, field), suffix = _split(stem), suffix.lower()
-        if suffix == "json" or rank_headings([suffix]):
+        if suffix == "json" or (rank_headings([suffix]) and suffix != "description"):  # yt-dlp's, of an upload
             if not (rank_headings([field]) or (suffix == "json" and field in _OF_JSON)):
                 key, field = stem, ""
             if suffix != "txt" or field or key in fields:

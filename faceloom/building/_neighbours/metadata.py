@@ -11,15 +11,15 @@ from faceloom.building._neighbours.folders import DETAILS, Folders, split_video
 from faceloom.building._neighbours.unused import Unused
 from faceloom.curation.manifest._finding.archives import unpack_path
 from faceloom.curation.manifest._finding.names import compose, is_video
-from faceloom.curation.manifest._lists.elsewhere import Elsewhere
+from faceloom.curation.manifest._lists.elsewhere import _OF_TABLES, Elsewhere
 from faceloom.curation.manifest._lists.headings import only_says_time, time_column, unit_in
 from faceloom.curation.manifest._survey import Folder, _climb
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.inputs._caption_tables import CaptionTable, tidy_name
-from faceloom.inputs._captions import SEVERAL, find_captions
+from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, tidy_name
+from faceloom.inputs._captions import SEVERAL, find_captions, rank_headings
 from faceloom.inputs._paired_lines import OF_CAPTIONS, OF_VIDEOS, UnequalLines, find_partner
-from faceloom.inputs.tables import NoHeader, _copy_here
+from faceloom.inputs.tables import NoHeader, _copy_here, plain
 from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import _is_url, location
 
@@ -106,15 +106,16 @@ class Metadata:
 
     def _read(self, path: str, table: CaptionTable) -> None:
         found: dict[str, str] = {}
-        several, missing = set[str](), 0
+        several, fits, missing = set[str](), dict[str, int](), 0
         for row in table.rows if table.captions else ():
             if texts := find_captions(row.cells, table.captions):
-                names = [name for _, name in table.list_names(row)]
-                # Beside the name of a file that is gone, an id or a source would find another one.
-                names = [*filter(is_video, names)][:1] or names
-                if not (video := next(filter(None, (self._find(path, name) for name in names)), None)):
+                video, fit = self._match(path, dict(table.list_names(row)))
+                if not video or fit < fits.setdefault(video, fit):
                     missing += 1
-                elif {found.setdefault(video, texts[0])} != {*texts}:
+                    continue
+                if fit > fits[video]:  # the earlier row meant a namesake
+                    found[video], fits[video], missing = texts[0], fit, missing + 1
+                if {found.setdefault(video, texts[0])} != {*texts}:
                     several.add(video)
         has_times = any(_is_time(each) for each in table.headings if each not in table.files)
         others = f"{', '.join(map(repr, table.passed_over))}; to choose a column, call it caption"
@@ -137,6 +138,18 @@ class Metadata:
                 if applies:
                     self._unused.note(path, note)
 
+    def _match(self, table: str, cells: dict[str, str]) -> tuple[str | None, int]:
+        """The video of a row with these names, and in how many parts at their end the two paths agree."""
+        # Beside the name of a file that is gone, the row's number or a source would find another one.
+        names = [*cells.values()]
+        if {*map(plain, cells)} - {"id", "source", "name"}:
+            names = [name for heading, name in cells.items() if not (plain(heading) == "id" and name.isdigit())]
+        for name in [*filter(is_video, names)][:1] or names:
+            if video := self._find(table, name):
+                ends = [each.split("/")[::-1] for each in (tidy_name(name), _spell(video))]
+                return video, len(posixpath.commonprefix(ends))
+        return None, 0
+
     def _find(self, table: str, written: str) -> str | None:
         """The listed video that a row of ``table`` means."""
         name, folder, root = tidy_name(written), posixpath.dirname(table), self._folders.root
@@ -147,17 +160,21 @@ class Metadata:
         # A path of the publisher's machine, or one that begins above the table.
         tails = (at for at in range(1, len(parts)) if is_absolute or folder.endswith(f"/{parts[at - 1]}"))
         is_inside = root is not None and table.startswith(f"{root}/")
-        bases = [folder, root] if root and is_inside and folder not in self._with_videos else [folder]
+        # Each folder may have its own metadata.csv, also one whose videos were not downloaded.
+        above = posixpath.basename(folder)
+        is_own = name == last and "/metadata." in table and not (_OF_TABLES.fullmatch(above) or rank_headings([above]))
+        bases = [folder, root] if root and is_inside and not is_own and folder not in self._with_videos else [folder]
         for tail in (name, *("/".join(parts[at:]) for at in tails)):
             for path in (tail, *(f"{base}/{tail}" for base in bases)):
                 if video := self._videos.get(_spell(path)):
                     return video
-        if not is_inside:
+        if root is None or not is_inside:
             return None
         try:
-            return self._videos.get(_spell(self._elsewhere(bases[-1]).find(location(f"{bases[-1]}/{name}")) or ""))
+            video = self._videos.get(_spell(self._elsewhere(bases[-1]).find(location(f"{bases[-1]}/{name}")) or ""))
         except ValueError:  # it fits several
             return None
+        return None if video and crosses_splits(table.removeprefix(root), name, video.removeprefix(root)) else video
 
     @cached_property
     def _stems(self) -> set[int]:
