@@ -51,7 +51,7 @@ from faceloom.curation._vision.steps import StepFinder, Steps
 from faceloom.curation._vision.timed_boxes import TimedBox
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage._shared_reader import SharedReader
-from faceloom.curation.model_files import _overlay_weights, _silhouette_weights, census_weights
+from faceloom.curation.model_files import _overlay_weights, _probes, _silhouette_weights, census_weights
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -228,6 +228,8 @@ class Footage:
             return None
         faces = [[face.box for face in present] for present in looks.faces]
         refits = self._config.weights.hash_refits("laid_text")
+        if probes := _probes(self._config):
+            refits += ["probe", *self._config.weights.hash_refits("patches")]
         thorough = ["thorough", 3, *refits] if self._config.overlays.thorough else []  # 3: the revision of that search
 
         def find() -> Overlays:
@@ -245,7 +247,8 @@ class Footage:
 
             shot = times_s[at], changes.between(times_s[0], times_s[-1]), near
             if search:
-                seen, popped = search.find(frames(), times_s[at], near), find_pop_ups(*shot)
+                probe = self._tools._probe if probes else None
+                seen, popped = search.find(frames(), times_s[at], near, probe), find_pop_ups(*shot)
                 found = Overlays(seen.sure + popped.sure, seen.doubtful + popped.doubtful)
             else:
                 assert self._tools._lettering is not None

@@ -14,6 +14,7 @@ from faceloom.curation._vision.laid_text import bound_line, find_laid_text
 from faceloom.curation._vision.lettering import _MIN_SCORE, _PIXELS, _is_part_of
 from faceloom.curation._vision.new_colours import find_new_colours
 from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation._vision.patches import PatchProbe
 from faceloom.curation._vision.strips import find_strips
 from faceloom.curation._vision.timed_boxes import TimedBox, around, during
 from faceloom.curation._vision.views import LIKELY, SURE, Mark, Views, scale_box, shrink_to
@@ -43,16 +44,28 @@ class OverlaySearch:
         self._finder = LineFinder(detector, "overlays.find", quick=True)
         self._people = load(segmentation.read_bytes())
 
-    def find(self, frames: Iterable[np.ndarray], times_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> Overlays:
-        """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px."""
+    def find(
+        self,
+        frames: Iterable[np.ndarray],
+        times_s: np.ndarray,
+        faces: Sequence[Sequence[Box]],
+        probe: PatchProbe | None = None,
+    ) -> Overlays:
+        """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px.
+
+        With a ``probe``, doubtful shapes and colours are left to its check of the crop: most are things in the room.
+        """
         # An overlay may come just after the view before its first, and stay until the view after its last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
         sure, likely, halos, possible = (list[TimedBox]() for _ in range(4))
         for start, scale, views in self.view(frames, faces):
             short, ends_s = min(views.greys[0].shape), (bounds_s[start], bounds_s[start + len(views.greys) + 1])
             zones = []
-            text = find_laid_text(views, self.find_lines(views), self._fitted)
-            for mark in _join([*text, *find_graphics(views), *find_new_colours(views)]):
+            text = [*find_laid_text(views, self.find_lines(views), self._fitted)]
+            shapes = (
+                _confirm_graphics(views, text, probe) if probe else [*find_graphics(views), *find_new_colours(views)]
+            )
+            for mark in _join([*text, *shapes]):
                 span_s = bounds_s[start + mark.first], bounds_s[start + mark.last + 2]
                 box, zone, halo = (scale_box(_grow(mark.box, share * short), scale) for share in (0, _OUTLINE, _HALO))
                 kind = sure if mark.chance >= SURE else likely if mark.chance >= LIKELY else possible
@@ -92,6 +105,17 @@ class OverlaySearch:
 
     def _mask_people(self, picture: np.ndarray) -> np.ndarray:
         return np.array(self._people(cv2.resize(picture, (_MASK_PX, _MASK_PX)) / np.float32(255))[0][0, :, :, 0])
+
+
+def _confirm_graphics(views: Views, text: Sequence[Mark], probe: PatchProbe) -> Iterator[Mark]:
+    """The sure graphics that ``probe`` does not refute. It is asked once for each place without sure ``text``."""
+    verdicts = {mark.box: True for mark in text if mark.chance >= SURE}
+    for mark in _join(each for each in find_graphics(views) if each.chance >= SURE):
+        place = next((box for box in verdicts if box.holds(mark.box.centre)), mark.box)
+        if place not in verdicts:
+            verdicts[place] = not probe.refutes(views.pictures[(mark.first + mark.last) // 2], place)
+        if verdicts[place]:
+            yield mark
 
 
 def _join(marks: Iterable[Mark]) -> list[Mark]:

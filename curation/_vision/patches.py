@@ -1,6 +1,7 @@
 """DINOv2's patches of a crop, and the probe that finds overlays and the surround of an inset in them."""
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import astuple
 from functools import lru_cache
 from pathlib import Path
 from threading import Lock
@@ -20,6 +21,7 @@ GRID = 12
 _SIZE, _BLOCKS = (168, 168), 9
 _SURE, _DOUBTFUL = 4.0, (1.5, 2.0)  # scores; the pair is for an overlay and for a surround
 _CORE = (0.5, 0.25)  # of that score
+_SCENE = -1.0  # logit
 _RIM = 0.2  # of a patch, which is as much as a graphic may cover unnoticed
 
 
@@ -75,6 +77,14 @@ class PatchProbe:
             if not any(found):
                 break
         return found
+
+    def refutes(self, picture: np.ndarray, box: Box) -> bool:
+        """Whether ``box`` of ``picture`` (uint8 RGB ``[H, W, 3]``) plainly shows a part of the scene, such as a hand."""
+        side = min(picture.shape[:2])
+        x, y = np.clip(np.subtract(box.centre, side / 2), 0, np.subtract(picture.shape[1::-1], side)).astype(int)
+        logits = weigh_patches(self._describe(picture[y : y + side, x : x + side]), self._fitted)
+        x0, y0, x1, y1 = np.clip(np.subtract(astuple(box), (x, y, x, y)) * GRID // side, 0, GRID - 1).astype(int)
+        return bool(logits[y0 : y1 + 1, x0 : x1 + 1].max() < _SCENE)
 
 
 def _locate(logits: np.ndarray, is_strict: bool) -> Iterator[tuple[bool, tuple[float, ...]]]:

@@ -12,8 +12,10 @@ from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._reselect.block import _selected
+from faceloom.curation._vision import overlay_search
 from faceloom.curation._vision.overlays import Overlays
 from faceloom.curation._vision.patches import PatchProbe
+from faceloom.curation._vision.views import SURE, Mark
 from faceloom.curation.config import CurationConfig, reconfigured, with_measures
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
@@ -51,6 +53,13 @@ def test_the_surround_of_a_round_inset_is_found_and_a_clean_window_costs_one_loo
     assert [any(each.box.holds((1000 + x, 170)) for each in sure) for x in (40, 310, 600)] == [True, False, True]
 
 
+def test_a_sure_shape_is_dropped_if_it_is_part_of_the_scene(man, monkeypatch):
+    picture = cv2.drawMarker(man[0].copy(), (500, 100), (255, 220, 0), cv2.MARKER_STAR, 50, 6)
+    star, chest = Mark(Box(470, 70, 530, 130), 0, 0, SURE), Mark(Box(280, 280, 340, 330), 0, 0, SURE)
+    monkeypatch.setattr(overlay_search, "find_graphics", lambda _: [star, chest])
+    assert [*overlay_search._confirm_graphics(Mock(pictures=[picture]), [], PatchProbe(WeightsConfig()))] == [star]
+
+
 def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_file, tmp_path):
     frames, tag = man.copy(), Box(470, 215, 610, 260)
     for frame in frames:
@@ -68,10 +77,11 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
 
     plain = decide("overlays.probe=false").chosen[0].window.crop
     assert plain.part_inside(tag) > 0.5
-    assert "patches" in _selected(clip, store.tables(), config).chosen[0].unseen
     moved = decide().chosen[0].window.crop
     assert not moved.part_inside(tag)
     again = _selected(clip, store.tables(), config)
     assert (again.chosen[0].window.crop, again.unseen) == (moved, [])
+    unprobed = {name: rows for name, rows in store.tables().items() if name != "patches"}
+    assert "patches" in _selected(clip, unprobed, config).chosen[0].unseen
     stuck = decide("export.sizes=[[640,384]]", f"crop.max_upscale={2.02 * plain.upscale}")
     assert {each.rule for each in stuck.stretches} == {"overlay"}
