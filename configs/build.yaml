@@ -24,6 +24,8 @@ curate:
     silhouettes: true            # default false
     max_silhouette_share: 0.1    # default none
     max_passer_share: 0.02       # default none
+  bystanders:
+    allow_small: true            # default false; a small picture on the wall moves the crop, and rejects nothing
   overlays:
     find: true                   # default false; crops leave out captions, logos, slides and filler
     thorough: true               # default false; also brief captions, stickers and borders

@@ -74,8 +74,12 @@ def _person(
     others = [[face for face in present if face is not mine] for mine, present in zip(main, looks.faces, strict=True)]
     cast, face = Cast(looks.times_s, main, others, rest), _usual(own)
     aside = bystanders(cast, looks.size, canonical, config.bystanders)
-    real = without(cast, aside)
     least = least_area(face, looks.size, config.character)
+    if config.bystanders.allow_small:
+        aside = [
+            each for each in aside if each.kind != "poster" or max(one.box.area for one in each.faces.values()) >= least
+        ]
+    real = without(cast, aside)
     # What is seen only once is more often a hand or a pattern than a face. Somebody who is never seen together with this
     # person is more often the same one, who has moved.
     sure = [track for track in real.tracks if len(track) > 1 and track.keys() & own.keys()]

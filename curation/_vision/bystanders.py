@@ -31,6 +31,9 @@ class BystanderConfig(Section):
     max_still_activity: float = 0.03
     """Largest deviation of a still image's expression, as the mean over the blendshapes. Noise and compression give a
     still face up to 0.021. The calmest 3 s of eight talking heads that also keep that still have 0.041."""
+    allow_small: bool = Field(False, exclude_if=lambda allowed: not allowed)
+    """With ``character.each`` or ``window.tile``: whether a still image that is too small for a second character only moves
+    the crop, as a living face of that size does, and rejects nothing."""
     max_mirror_residual: float = Field(0.015, gt=0)
     """Largest difference between the main face, flipped, and its mirror image: mean distance of the landmarks after the best
     similarity transform, in face widths. A mirror image 56 px high has 0.006. One person at two times has 0.02 or more; two

@@ -5,6 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from faceloom.curation._analyse.looks import Looks
+from faceloom.curation._analyse.people import people_of
 from faceloom.curation._vision.bystanders import (
     Bystander,
     BystanderConfig,
@@ -15,6 +17,7 @@ from faceloom.curation._vision.bystanders import (
 )
 from faceloom.curation._vision.character import Cast, find_cast
 from faceloom.curation._vision.faces import FaceFinder
+from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 
@@ -65,6 +68,16 @@ def main_faces(heads: np.ndarray) -> list[Face]:
 
 def kinds(census: Cast, canonical: CanonicalFace) -> list[str]:
     return [one.kind for one in bystanders(census, SIZE, canonical, CONFIG)]
+
+
+@pytest.mark.parametrize(("scale", "allowed", "posters"), [(0.3, False, 1), (0.3, True, 0), (1, True, 1)])
+def test_a_small_picture_may_be_avoided_like_a_small_face(heads, main_faces, canonical, scale, allowed, posters):
+    faces = [[main, face(scale * heads[1, 0], 1000, 200, 0)] for main in main_faces]
+    looks = Looks(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
+    config = CurationConfig(bystanders={"allow_small": allowed})
+    (person,) = people_of(looks, lambda *_: (looks.content, 0), canonical, config, None)
+    assert len(person.census.aside) == posters
+    assert [each.large for each in person.neighbours] == [False] * (1 - posters)
 
 
 def test_a_face_that_keeps_still_and_says_nothing_is_a_picture(
