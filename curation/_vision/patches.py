@@ -65,7 +65,7 @@ class PatchProbe:
     ) -> Overlays:
         """What the frames at ``times_s[T]`` have in ``crop``, in source px. ``show`` gives those at some positions, cropped.
 
-        It looks at the middle frame, or at two if the window ``is_edited``, and at all three if it finds anything.
+        It looks at the middle frame, or at two if the window ``is_edited``, and at all three if a find is sure.
         With ``is_strict``, a doubtful surround is sure: the rest of one is less plain than the whole.
         """
         found, thirds_s = Overlays([], []), np.linspace(times_s[0], times_s[-1], 4).tolist()
@@ -74,7 +74,7 @@ class PatchProbe:
                 for is_sure, corners in _locate(weigh_patches(self._describe(frame), self._fitted), is_strict):
                     box = Box(*(np.divide(corners, GRID) * (crop[2:] * 2) + crop[:2] * 2).tolist())
                     (found.sure if is_sure else found.doubtful).append(TimedBox(box, *thirds_s[third : third + 2]))
-            if not any(found):
+            if not found.sure:
                 break
         return found
 
