@@ -110,7 +110,7 @@ def _surroundings(clip: FollowedClip, span_s: tuple[float, float], config: Curat
         return around
     boxes_of = _list_during if around.searched else during
     overlays = None if clip.overlays is None else boxes_of(clip._probed.sure + clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else boxes_of(clip.overlays.doubtful + clip._probed.doubtful, *span_s)
+    signs = [] if clip.overlays is None else boxes_of(clip._probed.doubtful + clip.overlays.doubtful, *span_s)
     passers = None if config.character.max_passer_share is None else during(clip._passers, *span_s)
     return replace(around, overlays=overlays, signs=signs, passers=passers)
 

@@ -53,7 +53,7 @@ class OverlaySearch:
     ) -> Overlays:
         """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px.
 
-        With a ``probe``, doubtful shapes and colours are left to its check of the crop: most are things in the room.
+        A ``probe`` may refute a graphic that seems sure.
         """
         # An overlay may come just after the view before its first, and stay until the view after its last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
@@ -62,10 +62,8 @@ class OverlaySearch:
             short, ends_s = min(views.greys[0].shape), (bounds_s[start], bounds_s[start + len(views.greys) + 1])
             zones = []
             text = [*find_laid_text(views, self.find_lines(views), self._fitted)]
-            shapes = (
-                _confirm_graphics(views, text, probe) if probe else [*find_graphics(views), *find_new_colours(views)]
-            )
-            for mark in _join([*text, *shapes]):
+            graphics = _confirm_graphics(views, text, probe) if probe else find_graphics(views)
+            for mark in _join([*text, *graphics, *find_new_colours(views)]):
                 span_s = bounds_s[start + mark.first], bounds_s[start + mark.last + 2]
                 box, zone, halo = (scale_box(_grow(mark.box, share * short), scale) for share in (0, _OUTLINE, _HALO))
                 kind = sure if mark.chance >= SURE else likely if mark.chance >= LIKELY else possible
@@ -108,9 +106,11 @@ class OverlaySearch:
 
 
 def _confirm_graphics(views: Views, text: Sequence[Mark], probe: PatchProbe) -> Iterator[Mark]:
-    """The sure graphics that ``probe`` does not refute. It is asked once for each place without sure ``text``."""
+    """The graphics, without the sure ones that ``probe`` refutes. It is asked once for each place without sure ``text``."""
     verdicts = {mark.box: True for mark in text if mark.chance >= SURE}
-    for mark in _join(each for each in find_graphics(views) if each.chance >= SURE):
+    graphics = [*find_graphics(views)]
+    yield from (each for each in graphics if each.chance < SURE)
+    for mark in _join(each for each in graphics if each.chance >= SURE):
         place = next((box for box in verdicts if box.holds(mark.box.centre)), mark.box)
         if place not in verdicts:
             verdicts[place] = not probe.refutes(views.pictures[(mark.first + mark.last) // 2], place)
