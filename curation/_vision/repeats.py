@@ -28,6 +28,7 @@ _CHANCE = 0.1
 """The share of frames that may look like repeats in quick, jerky motion."""
 _LEAST_HOLD_S = 0.3
 _HELD, _SUDDEN = 0.25, 2.0  # levels: the usual change during a freeze, and the least at one of its ends
+_LEAP, _LEAKED = 10.0, 4  # levels and frames: an encoder stirs the last frozen frames before such a leap
 
 
 def repeated_share(pictures_per_s: float, fps: float) -> float:
@@ -66,7 +67,8 @@ def measure_holds(changes: Changes, times_s: np.ndarray, faces: np.ndarray) -> n
     held_s = np.diff(shown_s)  # a file with a variable rate has no frames meanwhile
     for start, stop in runs:
         seconds, ends = shown_s[stop] - shown_s[max(start - 1, 0)], motion[max(start - 1, 0) : stop + 1][[0, -1]]
-        if seconds >= _LEAST_HOLD_S and np.median(motion[start:stop]) <= _HELD and ends.max() >= _SUDDEN:
+        is_sudden = ends.max() >= _SUDDEN or motion[stop : stop + _LEAKED].max(initial=0) >= _LEAP
+        if seconds >= _LEAST_HOLD_S and np.median(motion[start:stop]) <= _HELD and is_sudden:
             held_s[start:stop] = np.maximum(held_s[start:stop], seconds)
     return np.where(held_s >= _LEAST_HOLD_S, held_s, 0)[changes.times_s.searchsorted(times_s)]
 

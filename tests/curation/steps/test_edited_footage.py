@@ -11,6 +11,8 @@ from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._vision.changes import Changes
+from faceloom.curation._vision.repeats import measure_holds
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
@@ -304,3 +306,12 @@ def test_bad_exposure_is_named_as_such(select, talk, gain, lift, rule):
     frames = [cv2.convertScaleAbs(each, alpha=gain, beta=lift) for each in talk[:42]]
     selection = select(frames, "overlays.find=false")
     assert rule in rules(selection) if rule else selection.chosen
+
+
+def test_a_freeze_is_found_although_the_encoder_stirs_its_last_frames():
+    def held_s(*then):
+        change = np.uint8(4 * np.array([0.25] * 30 + [1.25, 0.75, 1.75, *then]))[:, None, None]
+        times_s = np.arange(len(change)) / 30
+        return measure_holds(Changes(times_s, (8, 8), change, change), times_s, np.full((len(change), 4), np.nan)).max()
+
+    assert (held_s(26, 18), held_s(3, 4)) == (pytest.approx(1, abs=0.1), 0)
