@@ -12,6 +12,8 @@ import numpy as np
 
 ASPECT = 16 / 9
 Rgb = tuple[int, int, int]
+KEEP_REPLAYS = "edits.replays=false"
+"""A setting for builds of these scenes, in which short footage runs forth and back."""
 
 
 @dataclass(frozen=True)

@@ -50,6 +50,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
+from bench.composites import KEEP_REPLAYS
 from bench.filter_cases import composites
 from bench.filter_labels import Finding, Label, Result, judge
 from bench.filter_runs import Footage, look_at_composites, look_at_videos, people_of
@@ -124,7 +125,7 @@ def settings_of(source: str | None, *, curate: bool) -> CurationConfig:
     """The config ``source`` on top of the defaults of ``curate``, or else of the recipe with all of its windows."""
     if curate:
         return with_measures(config.load(CurationConfig, source))
-    return Recipe(config=source, overrides=[f"window.most={Recipe().settings().window.most}"]).settings()
+    return Recipe(config=source, overrides=[f"window.most={Recipe().settings().window.most}", KEEP_REPLAYS]).settings()
 
 
 def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:

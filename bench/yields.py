@@ -41,6 +41,7 @@ import numpy as np
 from rich.table import Table
 from scenedetect import ContentDetector, detect
 
+from bench.composites import KEEP_REPLAYS
 from bench.curation import console, list_videos
 from bench.yields_edits import edits_table
 from bench.yields_faults import KINDS, faults_table
@@ -94,7 +95,7 @@ def main() -> None:
         truth = programmes(given.videos, folder, given.programmes, given.minutes)
         if given.write:
             return
-        _faceloom(None, "build", folder, "--out", out, *_BARE)
+        _faceloom(None, "build", folder, "--out", out, *_BARE, "--set", KEEP_REPLAYS)
         found = {"faceloom build": list(samples_of(out / "dataset"))}
         if given.before:
             _faceloom(given.before, "ingest", "folder", "--root", folder, "--out", out / "before.parquet")

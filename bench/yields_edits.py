@@ -10,6 +10,7 @@ import numpy as np
 from rich.table import Table
 from scenedetect import AdaptiveDetector, ContentDetector, detect
 
+from bench.composites import KEEP_REPLAYS
 from bench.yields_programmes import Talker, frames_of, written
 from faceloom.building._recipe import Recipe
 from faceloom.curation._analyse.footage import Footage
@@ -33,7 +34,9 @@ Edit = tuple[str, int, int]
 
 def edits_table(talkers: Sequence[Talker], folder: Path) -> Table:
     """The edits that are found, by kind, and the false cuts in the talkers' own footage. Videos are written to ``folder``."""
-    config = Recipe(overrides=["character.silhouettes=false", "overlays.find=false", "window.min_frames=12"]).settings()
+    config = Recipe(
+        overrides=["character.silhouettes=false", "overlays.find=false", "window.min_frames=12", KEEP_REPLAYS]
+    ).settings()
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), config)
     finders: dict[str, Callable[[Path], list[float]]] = {
         "faceloom build": partial(_boundaries_s, tools=tools, config=config),

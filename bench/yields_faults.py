@@ -11,6 +11,7 @@ from rich.table import Table
 
 from bench import yields_overlays as overlays
 from bench import yields_people as people
+from bench.composites import KEEP_REPLAYS
 from bench.yields_programmes import Talker, written
 from bench.yields_scenes import Marked, Scene, covered, scene_of
 from faceloom.building._recipe import Recipe
@@ -70,7 +71,10 @@ def faults_table(talkers: Sequence[Talker], folder: Path, kinds: Sequence[str], 
 
     Wide pictures are taken first, because they leave a crop a choice. There must be two talkers.
     """
-    configs = {"on": Recipe("musubi").settings(), "off": Recipe("musubi", overrides=CHECKS_OFF).settings()}
+    configs = {
+        name: Recipe("musubi", overrides=[KEEP_REPLAYS, *more]).settings()
+        for name, more in (("on", ()), ("off", CHECKS_OFF))
+    }
     tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["on"])
     sizes = {talker: probe(talker.path) for talker in talkers}
     tallies = {kind: {name: Tally() for name in configs} for kind in kinds}

@@ -162,7 +162,7 @@ class FaceWork:
                 with suppress(FetchError):  # it is raised again if the audio is needed
                     checksum = self._sources.add_audio_checksum(clip, checksum, clock)
                 probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
-                if probed._photo and config.listing.as_shown and has_animation(probed.path):
+                if config.listing.as_shown and probed._photo and has_animation(probed.path):
                     raise NotFootageError(f"{path} {ANIMATED}")
                 if config.video.piece_s:
                     refuse_long(clip, probed)

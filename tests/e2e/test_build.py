@@ -22,7 +22,7 @@ SCRIPT = """
 import json, faceloom, ray
 with open("starts.txt", "a") as starts:
     starts.write("start")
-settings = {"window.most": 2, "sample_video.preset": "ultrafast", "copies.keep": "all"}
+settings = {"window.most": 2, "sample_video.preset": "ultrafast", "copies.keep": "all", "edits.replays": False}
 made = faceloom.build(".", "out", target="musubi", config="demo", settings=settings, frames=81)
 print(json.dumps({**vars(made), "rows": len(made.ledger), "connected": ray.is_initialized()}, default=str))
 """

@@ -11,6 +11,7 @@ from tests.s3 import BUCKET
 pytestmark = pytest.mark.e2e
 
 SETTINGS = ("video.piece_s=4", "window.most=100000", "sample_video.preset=ultrafast", "run.flow.workers=1")
+SETTINGS += ("edits.replays=false",)  # the footage runs forth and back
 
 
 def test_pieces_give_the_same_bytes_with_one_and_two_workers_and_are_fetched_once(s3, tmp_path, request):

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.e2e
 CHEAP = (
     *("--config", "demo", *BARE, *sets("sample_video.preset=ultrafast", "window.most=100", "video.piece_s=4")),
     *sets("run.face.workers=1", "run.flow.workers=1", "run.block_clips=1"),
+    *sets("edits.replays=false"),  # the footage runs forth and back
 )
 SHORTER = sets("window.frames=36", "motion.max_roll_deg=35")
 

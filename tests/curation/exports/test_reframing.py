@@ -29,6 +29,7 @@ CHEAP = [
     "sample_video.preset=ultrafast",
     "window.most=1",
     "occlusion.hands=false",
+    "edits.replays=false",  # the footage runs forth and back
 ]
 
 

@@ -82,7 +82,7 @@ def test_a_build_leaves_out_a_real_hand_that_stays_for_half_a_second(woman, tmp_
     frames = [*woman[150:110:-1], *woman[111:162]]  # covered from 37 to 42
     path = videos.write(tmp_path / "hand.mp4", frames, rate=12)
     cheap = "edits.find=false", "overlays.find=false", "people.find=false", "sample_video.preset=ultrafast"
-    config = Recipe("musubi", "auto", overrides=[*cheap, "crop.max_upscale=2"]).settings()
+    config = Recipe("musubi", "auto", overrides=[*cheap, "crop.max_upscale=2", "edits.replays=false"]).settings()
     decided = FaceWork(config).decide(Clip("set", "hand", str(path)))
     stretches = [each for decision, _ in decided for each in decision.stretches or ()]
     before, after = (each for each in stretches if each.outcome == "kept")
