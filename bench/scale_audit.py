@@ -90,7 +90,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
     sorted_by = sorted(statistics_of(recorded_config(_CONFIG)).intersection(model.column_names))
     unread = [field.name for field in model.schema if field.type == pa.float64() and field.name not in sorted_by]
     model = with_columns(model, **{name: pa.repeat(1.0, len(model)) for name in unread if name not in ("t0_s", "t1_s")})
-    rng, checksums, lanes, ends = np.random.default_rng(0), [], [], []
+    rng, checksums, lanes, firsts = np.random.default_rng(0), [], [], []
     for part in range(blocks):
         keys = pc.binary_join_element_wise(f"channel-{part:05}", model["source_key"], "/")
         changed = {name: _renamed(model[name], part) for name in ("clip_id", "of_clip", "track")}
@@ -118,7 +118,7 @@ def write(build: Path, blocks: int, samples: int) -> None:
         }
         _save(outcomes.fragment_path(export, part), _fill(outcomes.SCHEMA, kept, caption=texts, **fate))
         lanes.append(kept.filter(pc.equal(kept["clip_id"], kept["track"])))
-        ends.append(kept.take([0, len(kept) - 1]).to_pylist())  # neighbours may overlap, and be dropped together
+        firsts.append(kept[:2].to_pylist())
     nothing = {"layer": "base", "bytes": 0, "sha256": "0" * 64, "index_sha256": "0" * 64}
     record = DatasetRecord(
         complete=True,
@@ -140,12 +140,12 @@ def write(build: Path, blocks: int, samples: int) -> None:
     people.write_people(dataset, seen)
     copies = [
         worse | {"footage": worse["part"], "better_source": better["source_key"], "better_samples": [better["clip_id"]]}
-        for (better, _), (_, worse) in zip(ends, reversed(ends), strict=True)
+        for (better, _), (_, worse) in zip(firsts, reversed(firsts), strict=True)
     ]
     worse_copies.write_copies(dataset, pa.Table.from_pylist(copies, worse_copies.SCHEMA))
     drops = [
         Decision(action="drop", of="clip", places=(place_of(row, row["clip_id"]),))
-        for row, _ in ends[:: -(-blocks // _DROPS)]
+        for row, _ in firsts[:: -(-blocks // _DROPS)]
     ]
     write_decisions(dataset, [*drops, Decision(action="drop", of="person", places=anchors(seen[-1:]))])
     find_people(dataset)

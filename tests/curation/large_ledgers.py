@@ -141,8 +141,10 @@ def as_built(rows: int, seed: int = 0, clips_per_source: int = 20) -> pa.Table:
         "value": pa.array(rng.uniform(1, 9, len(of)), mask=sample),
         "threshold": pa.array(np.ones(len(of)), mask=sample),
         "sample": ids.take(pa.array(of, mask=~sample)),
-        "face": pa.array(np.sort(rng.random((rows, 4)))[own[of] + lane[of]].tolist(), pa.list_(pa.float32())),
     }
+    faces = np.sort(rng.random((rows, 4)))[own[of] + lane[of]]
+    faces[:, ::2] = (faces[:, ::2] + lane[of, None]) / 2  # side by side, or a drop of one would hit the other
+    fields["face"] = pa.array(faces.tolist(), pa.list_(pa.float32()))
     flat = pa.StructArray.from_arrays([pa.array(each) for each in fields.values()], list(fields))
     offsets = np.searchsorted(own[of], np.arange(rows + 1)).astype(np.int32)
     keys = [f"talk/{number:07d}.mp4" for number in source]

@@ -17,8 +17,14 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.archives import unpack
 
-FOUND_LATER = {"build reuse", "review folder", "export-clips dataset", "shards export dataset"}
-"""These commands need the folder as it was given, and look for the dataset themselves."""
+FOUND_LATER = {
+    "build reuse",
+    "review folder",
+    "export-clips dataset",
+    "shards export dataset",
+    "landmarks retarget like",
+}
+"""These commands need the folder as it was given, and look for the dataset or export themselves."""
 
 
 @pytest.fixture

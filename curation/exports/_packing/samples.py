@@ -6,13 +6,13 @@ import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 
-import av
 import numpy as np
 
 from faceloom.curation.exports._packing.contents import Slot
 from faceloom.curation.exports.targets import Part, Target
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.writer import Member
+from faceloom.shards.video import _opened
 
 Sample = dict[str, bytes]
 ARRAYS: Mapping[str, tuple[str, tuple[int, ...]]] = {
@@ -47,8 +47,8 @@ def read_loose(root: Path, target: Target, clip: str) -> Sample | None:
             sample |= {name: arrays.read(name) for name in ARRAYS}
         known = {key: value for key, value in json.loads(sample["meta.json"]).items() if value is not None}
         known.pop("caption", None)
-        with av.open(io.BytesIO(sample["video.mp4"]), "r", format="mp4") as video:
-            flags = {"has_audio": bool(video.streams.audio), "has_transcript": "transcript" in known}
+        with _opened(sample["video.mp4"]) as video:
+            flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in known}
     except (FileNotFoundError, zipfile.BadZipFile, ValueError, EOFError):
         return None
     return sample | {"meta.json": json.dumps(_UNKNOWN | flags | known).encode()}
@@ -65,7 +65,10 @@ def write_loose(root: Path, target: Target, slot: Slot, sample: Sample) -> None:
 
 def join_arrays(sample: Sample) -> bytes:
     """The file of the landmarks, as it was cut."""
-    np.savez(stream := io.BytesIO(), **{Path(name).stem: np.load(io.BytesIO(sample[name])) for name in ARRAYS})
+    np.savez(
+        stream := io.BytesIO(),
+        **{Path(name).stem: np.load(io.BytesIO(sample[name]), allow_pickle=False) for name in ARRAYS},
+    )
     return stream.getvalue()
 
 
@@ -73,7 +76,7 @@ def list_members(target: Target, slot: Slot, sample: Sample) -> list[Member]:
     """For the tar's writer, with the texts of ``slot``."""
     sample, members = _label(sample, slot), []
     for name in list_fields(target):
-        array = np.load(io.BytesIO(sample[name])) if name in ARRAYS else None
+        array = np.load(io.BytesIO(sample[name]), allow_pickle=False) if name in ARRAYS else None
         members.append(Member(name, sample[name], *(() if array is None else (array.dtype.name, array.shape))))
     return members
 

@@ -40,7 +40,7 @@ def test_only_the_files_of_the_index_add_requests(tmp_path, s3, run):
         write(tmp_path / str(blocks), blocks, 20 * blocks)
         root = tmp_path / f"{blocks}/dataset"
         first = read_samples(root, [0]).to_pylist()
-        names = first[0]["clip_id"], first[-1]["source_key"]  # a dropped sample, and the copy of another
+        names = first[1]["clip_id"], first[0]["source_key"]  # a dropped sample, and the copy of another
         expected = [run("explain", root, name, "--json")[:2] for name in names]
         Catalogue(root).update([LEDGER])
         url = s3.put_folder(root, f"set{blocks}")
