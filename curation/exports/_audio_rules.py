@@ -7,10 +7,13 @@ from pathlib import Path
 
 import pyarrow as pa
 
+from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.table import first_failure
+from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.measures import find_measure
 
 _LIMITS = {"min_speech_share": 0.2, "max_still_lips_share": 0.2, "min_sync_gain": 0.2, "max_offset_ms": 120}
 _MIN_SYNCNET_GAIN = 3
@@ -59,3 +62,11 @@ def judge_audio(table: pa.Table, config: CurationConfig) -> dict[str, str]:
         if measured and (broken := first_failure(measured, limited)):
             found[row["clip_id"]] = _REASONS[broken.rule]
     return found
+
+
+def require_speakers(option: str, dataset: Path, config: CurationConfig) -> None:
+    """Raise :class:`UserError` for ``option`` unless ``dataset`` says who speaks. It need not exist yet."""
+    if MEASURE not in config.measures and find_measure(dataset, MEASURE) is None:
+        raise UserError(
+            f"{option}: {dataset} does not say who speaks; first run: faceloom measure {dataset} --measure {MEASURE}"
+        )

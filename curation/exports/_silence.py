@@ -9,12 +9,12 @@ import pyarrow as pa
 from faceloom.curation._audio.roles import MEASURE, ROLE_COLUMN, SPEAKING_COLUMN, keeps_silent
 from faceloom.curation._measured import measured_rows
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.exports._audio_rules import require_speakers
 from faceloom.curation.exports._states import State
 from faceloom.curation.exports._updating.left_out import SCHEMA
 from faceloom.curation.exports.targets import TARGETS
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._format.measures import find_measure
 
 OPTION = "--silent-share"
 SURPLUS = f"the person is silent or listens, and {OPTION} leaves no room"
@@ -36,10 +36,7 @@ def refuse_silence(share: float, trainer: str, dataset: Path, config: CurationCo
         )
     if share and config.sound.min_speech_share and not config.sound.allow_silent:
         raise UserError(f"{OPTION}: {dataset} rejects clips without speech; {anew}")
-    if MEASURE not in config.measures and find_measure(dataset, MEASURE) is None:
-        raise UserError(
-            f"{OPTION}: {dataset} does not say who speaks; first run: faceloom measure {dataset} --measure {MEASURE}"
-        )
+    require_speakers(OPTION, dataset, config)
 
 
 def find_silent(dataset: Path, part: int) -> dict[str, str]:

@@ -8,6 +8,7 @@ import av
 
 from faceloom.curation._audio.finding import QUIET_DB, USUAL_DB, Channels, speech_finder
 from faceloom.curation._audio.speech import SOUND_RATE, SPEECH_FILE
+from faceloom.curation.exports._words import NO_SPEECH
 from faceloom.curation.exports.rows import Fault
 from faceloom.curation.exports.targets import Target
 from faceloom.curation.footage._sound import padded_blocks, tracks_of
@@ -16,7 +17,6 @@ from faceloom.errors import UserError
 from faceloom.weights.node_models import bring_to_node
 
 _OPTION = "--check"
-_NO_SPEECH = "No one speaks."  # in a prompt for LTX-2
 
 
 def wants_speech(target: Target, note: Callable[[str], object]) -> bool:
@@ -40,7 +40,7 @@ def voice_faults(path: Path, name: str, seconds: float, caption: object, *, ster
         start_s = float((track.start_time or 0) * (track.time_base or 0))
         blocks = padded_blocks(container, track, start_s, round(seconds * SOUND_RATE), False, SOUND_RATE, 2)
         found = Channels.of(blocks, speech_finder(_OPTION))
-        if not found.spoken.any() and _NO_SPEECH not in str(caption):
+        if not found.spoken.any() and NO_SPEECH not in str(caption):
             remedy = "keep only the track with the voice" if others else "add the voice, or remove the clip"
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)
         if stereo and found.channel in ("left", "right"):

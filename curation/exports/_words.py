@@ -28,7 +28,8 @@ _LANGUAGES = dict(pair.replace("_", " ").split(":") for pair in _CODES.split())
 """English names by Whisper's codes."""
 _DOUBLE_QUOTES = re.compile('["\u201c-\u201f\u00ab\u00bb\u2033\u301d-\u301f\uff02]')
 _BRACKETS = re.compile(r"[<>\[\]]")
-_SILENCE = {"silent": "No one speaks.", "listening": "The person listens silently while someone else speaks."}
+NO_SPEECH = "No one speaks."
+_SILENCE = {"silent": NO_SPEECH, "listening": "The person listens silently while someone else speaks."}
 _SPEECH = re.compile("|".join(['The person says[^:]*: "', "<d>", *map(re.escape, _SILENCE.values())]))
 _SENTENCE = re.compile(
     r'(?:The person says[^:]*: "[^"]*"|No one speaks\.)$|(?:The person|<Subject 1>) \(S1\) says: <d>.*?</d>'
@@ -148,7 +149,7 @@ def _with_speech(convention: str, caption: str, said: Transcript | None) -> str:
         # LTX-2's captions quote speech, name its language unless that is English, and state that there is none.
         spoken_in = f" in {language}" if language not in (None, "English") else ""
         quoted = _DOUBLE_QUOTES.sub("'", words)
-        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else _SILENCE["silent"])
+        return _joined(caption, f'The person says{spoken_in}: "{quoted}"' if words else NO_SPEECH)
     words = _line(_BRACKETS.sub(" ", words))
     if not words or "<d>" in caption:
         return caption

@@ -3,12 +3,11 @@
 from dataclasses import replace
 from pathlib import Path
 
-from faceloom.curation._audio.roles import MEASURE
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.exports import _recipes
+from faceloom.curation.exports._audio_rules import require_speakers
 from faceloom.curation.exports.targets import TARGETS, Target
 from faceloom.errors import UserError
-from faceloom.shards._format.measures import find_measure
 
 OPTION = "--voice-references"
 
@@ -27,7 +26,4 @@ def refuse_voices(trainer: str, dataset: Path, config: CurationConfig) -> None:
     readers = [name for name, each in TARGETS.items() if each.loader.references or "voice" in each.optional.values()]
     if trainer not in readers:
         raise UserError(f"{OPTION}: only --for {' and '.join(readers)} get voices, not {trainer}; leave it out")
-    if MEASURE not in config.measures and find_measure(dataset, MEASURE) is None:
-        raise UserError(
-            f"{OPTION}: {dataset} does not say who speaks; first run: faceloom measure {dataset} --measure {MEASURE}"
-        )
+    require_speakers(OPTION, dataset, config)
