@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from pathlib import Path
 
+from faceloom.errors import UserError
 from faceloom.inputs._captions import HEADINGS, choose_headings, rank_headings
 from faceloom.inputs.cell_values import unguarded
 from faceloom.inputs.tables import NoHeader, Row, Table, plain
@@ -40,6 +41,8 @@ class CaptionTable:
                 f"{path} has no header with {'caption' if self.files else 'source'} (it has "
                 f"{', '.join(self.headings)[:120]!r}); name its columns caption, and clip_id or source"
             )
+        if twice := [each for each in (*self.files, *self.captions) if self.headings.count(each) > 1]:
+            raise UserError(f"{path} has several columns {twice[0]!r}; give each its own heading")
 
     def list_names(self, row: Row) -> Iterator[tuple[str, str]]:
         """Each heading of ``files`` that has a value in the row, with that. Raises :class:`BadCell`."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import lru_cache
 
 from faceloom.inputs._plain_text import one_line
-from faceloom.inputs._wording import no_caption
+from faceloom.inputs._wording import count_words, no_caption
 from faceloom.inputs.cell_values import unguarded
 from faceloom.inputs.tables import _ABSENT, _SPREADSHEET_ERROR, plain
 
@@ -18,9 +18,14 @@ HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
 SEVERAL = "where a video has several captions, the first is used"
 _VAGUE = ("text", "txt", "description")
 _KINDS = "video|clip|image|text|en|english|long|dense|detailed|detail|full|refined|positive|re|short|brief|summarized"
-_HEADING = re.compile(rf"((?:{_KINDS})*)({'|'.join(HEADINGS)})s?((?:{_KINDS}|list)*\d*)")
+_HEADING = re.compile(rf"((?:{_KINDS})*)({'|'.join(HEADINGS)})s?((?:{_KINDS}|list|txt)*\d*)")
 _ALIKE = re.compile("caption|prompt|descri|^desc$|summary|^sentences?$|描述|提示词")
 _FILE = re.compile(r"\S+\.(?:txt|json|srt|vtt|pt|npy|safetensors)", re.IGNORECASE)
+_ABOUT = ("meta", "info", "annotation", "data", "video", "clip", "label", "json")
+"""Keys below which a caption may be. Below others, a ``text`` may be what is said."""
+_OTHER_PROSE = re.compile("title|licen[cs]e|error|transcript|comment|^notes?$|person|speaker|path|file")
+_PATH = re.compile(r"://|\.\w{2,4}$")
+_LEAST_WORDS = 4
 
 
 def rank_headings(headings: Iterable[str]) -> list[str]:
@@ -64,10 +69,24 @@ def find_captions(cells: Mapping[str, object], headings: Iterable[str] | None = 
     return next(filter(None, (list_captions(cells.get(heading)) for heading in ranked)), [])
 
 
+def lift_nested(cells: Mapping[str, object]) -> dict[str, object]:
+    """``cells``, with those of the objects under keys such as ``meta``. An object may be spelt as JSON."""
+    lifted: dict[str, object] = {}
+    for key, cell in cells.items():
+        if key.lower().startswith(_ABOUT):
+            with suppress(ValueError, TypeError, RecursionError):
+                inner = json.loads(cell) if isinstance(cell, str | bytes) else cell
+                # PyArrow gives a map as a list of pairs.
+                if isinstance(inner, dict) or (isinstance(inner, list) and {*map(type, inner)} == {tuple}):
+                    lifted |= {str(name): value for name, value in dict(inner).items()}
+    return lifted | dict(cells)
+
+
 def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]]) -> tuple[list[str], list[str]]:
     """By some ``rows``: the headings to take captions from, the best first, and all but the best that may have some.
 
-    A ``text`` may be what is said, and the ``description`` beside a title is that of an upload.
+    A ``text`` may be what is said, and the ``description`` beside a title is that of an upload. If no heading gives
+    captions, any column of sentences may have them, in a language or under a name that is not known here.
     """
     chosen, ranked, names = [], rank_headings(headings), set(map(plain, headings))
     alike = [*ranked, *(each for each in headings if each not in ranked and _ALIKE.search(plain(each)))]
@@ -83,7 +102,19 @@ def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]
         chosen.append(heading)
     chosen.sort(key=lambda heading: not texts[heading])
     spaced = (each for each in alike if any(each in ranked or " " in t or not t.isascii() for t in texts[each]))
-    return chosen, [each for each in spaced if each not in chosen[:1]]
+    unknown = () if any(texts[each] for each in chosen) else (each for each in headings if each not in alike)
+    prose = (each for each in unknown if _has_sentences(each, rows))
+    return chosen, [each for each in (*spaced, *prose) if each not in chosen[:1]]
+
+
+def _has_sentences(heading: str, rows: Sequence[Mapping[str, object]]) -> bool:
+    if _OTHER_PROSE.search(plain(heading)):
+        return False
+    cells = (row.get(heading) for row in rows)
+    firsts = (cell[0] if isinstance(cell, list) and cell else cell for cell in cells)  # annotations may be huge lists
+    texts = [text for cell in firsts if isinstance(cell, str) for text in list_captions(cell)[:1]]
+    wordy = (text for text in texts if count_words(re.sub(r"\S*\d\S*", "", text)) >= _LEAST_WORDS)
+    return 2 * sum(not (_PATH.search(text) or text.startswith(("{", "["))) for text in wordy) > len(texts)
 
 
 def _parse_list(text: str) -> object:

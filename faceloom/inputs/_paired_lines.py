@@ -20,7 +20,8 @@ def find_partner(path: Path) -> Path | None:
     """The other file of the pair, if ``path`` is one."""
     name = path.name.lower()
     names = OF_CAPTIONS if name in OF_VIDEOS else OF_VIDEOS if name in OF_CAPTIONS else ()
-    others = (path.parent / each for name in names for each in (name, name.capitalize(), f"{name[:-3]}TXT"))
+    stems = (spell(name.removesuffix(".txt")) for name in names for spell in (str.lower, str.capitalize, str.upper))
+    others = (path.parent / f"{stem}.{suffix}" for stem in stems for suffix in ("txt", "TXT"))
     return next((other for other in others if other.is_file()), None)
 
 

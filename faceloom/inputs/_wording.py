@@ -27,7 +27,7 @@ _UNSPACED = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff]")
 def no_caption(text: str, video_s: float) -> str | None:
     """Why ``text`` is not the caption of a video of ``video_s`` seconds, and the fix; None if it is."""
     line, text = one_line(text), "\n".join(text.splitlines())
-    words = _words(line)
+    words = count_words(line)
     if not line:
         return f"it is empty; {_FIX}"
     if line.startswith("{\\rtf"):
@@ -37,7 +37,7 @@ def no_caption(text: str, video_s: float) -> str | None:
     speakers = Counter(_SPEAKER.findall(text))
     unquoted = _QUOTED.sub(" ", line)
     takes_turns = speakers.total() > 2 and len(speakers) < speakers.total()
-    if takes_turns or len(_SPOKEN.findall(unquoted)) >= max(3, _words(unquoted) / 25):
+    if takes_turns or len(_SPOKEN.findall(unquoted)) >= max(3, count_words(unquoted) / 25):
         return f"it reads like a transcript; {_FIX}, and put spoken words in quotes"
     if _LINK.search(unquoted):
         return f"it has a link, like the description of an upload; {_FIX}"
@@ -49,7 +49,7 @@ def no_caption(text: str, video_s: float) -> str | None:
     return f"it has over {_MOST_WORDS} words, too many for a caption; shorten it" if words > _MOST_WORDS else None
 
 
-def _words(line: str) -> float:
+def count_words(line: str) -> float:
     """Where words have no spaces, two characters count as one."""
     spaced, characters = _UNSPACED.subn(" ", line)
     return sum(any(map(str.isalnum, word)) for word in spaced.split()) + characters / 2

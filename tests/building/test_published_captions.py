@@ -24,7 +24,7 @@ from faceloom.errors import UserError
 from faceloom.shards._format.sample_captions import SampleCaptions
 from faceloom.storage.location import location
 from tests.building.test_neighbours import NEW, Project
-from tests.curation.manifest.test_shapes import write
+from tests.curation.manifest.test_shapes import MP4, write
 from tests.s3 import BUCKET
 
 LISTING, BEGUN = Recipe().settings().listing, NEW.model_copy(update={"metadata": False})
@@ -32,6 +32,7 @@ A, B = 'A man, who says "hi".', "Une femme âgée"
 CSV = '{}\n{},"A man, who says ""hi""."\n{},Une femme âgée\n'.format
 FLAT, BELOW = {"a.mp4": "a", "b.mp4": "b"}, {"videos/a.mp4": "a", "videos/b.mp4": "b"}
 LINES = BELOW | {"videos.txt": "videos\\a.mp4\r\n./videos/b.mp4\r\n\r\n", "prompt.txt": f"{A}\n\n{B}".encode("cp1252")}
+SUBTITLES = [{"start": 0, "text": "Good evening."}, {"start": 2, "text": "Prices rose."}]
 
 
 class Published(Project):
@@ -105,6 +106,9 @@ def test_all_commands_read_the_same_tables(here, run, name, how):
         ({"videos.zip": BELOW, "metadata.csv": TABLES["metadata.csv"]}, "videos.zip"),
         ({"1/video.mp4": "a", "1/video.txt": A, "2/video.mp4": "b", "2/caption.txt": B}, ""),
         ({name.replace("txt", "TXT"): data for name, data in LINES.items()}, ""),
+        (BELOW | {"VIDEOS.txt": LINES["videos.txt"], "PROMPT.txt": LINES["prompt.txt"]}, ""),
+        (FLAT | {"l.ndjson": jsonl("video", "caption", *FLAT)}, ""),
+        (FLAT | {"a.txt": A, "b.json": json.dumps({"captions": SUBTITLES, "prompt": B})}, ""),
         (BELOW | {"captions/metadata.csv": CSV("video,caption", *FLAT)}, ""),
         (LINES, "videos"),
         (LINES, "prompt.txt"),
@@ -143,6 +147,8 @@ def test_in_a_bucket(tmp_path):
         ({"a.json": '{"text": "Hello.", "segments": [], "language": "en"}'}, [None, None], "a.json: 'text' is not"),
         ({"a.json": '{"title": "x", "description": "Subscribe"}'}, [None, None], "a.json: 'description' is not"),
         ({"a.json": '{"text": "Prices rose.", "chunks": []}'}, [None, None], "a.json: 'text' is not"),
+        ({"a.json": json.dumps({"captions": SUBTITLES})}, [None, None], "a.json: 'captions' has times"),
+        ({"l.csv": "video,text,text\na.mp4,x,y"}, [None, None], "several columns 'text'"),
         ({"a.description": "Official trailer"}, [None, None], "(1 .description)"),
         ({"a.json": '{"caption": "x'}, [None, None], "a.json: it is not valid JSON"),
         ({"c.left.mp4": "l", "c.right.mp4": "r", "c.txt": "x"}, [None, None, "x", "x"], "c.txt: every video"),
@@ -152,6 +158,41 @@ def test_what_is_unused_or_doubtful_is_named(here, files, texts, said):
     found, told = here.read(FLAT | files)
     assert found == texts
     assert said in told
+
+
+@pytest.mark.parametrize(
+    ("heading", "text", "is_named"),
+    [
+        ("Beschreibung", "Ein Mann spricht neben einer Fahne.", True),
+        ("説明", "男の人が旗の横で話している", True),
+        ("emotion", "very happy", False),
+        ("title", "My talk at the fair", False),
+        ("original", "my talk at the fair.mov", False),
+    ],
+)
+@pytest.mark.parametrize("given", ["l.csv", "videos.parquet"])
+def test_sentences_under_an_unknown_heading_are_named(here, given, heading, text, is_named):
+    table = f"video,{heading}\na.mp4,{text}" if given == "l.csv" else parquet(video=[MP4], **{heading: [text]})
+    texts, told = here.read({"a.mp4": "a", given: table}, given)
+    assert texts == [None]
+    assert (f"{heading}=caption" in told or f"{heading}: is a column" in told) == is_named
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"json": [{"caption": A}, {"caption": B}]},
+        {"json": [json.dumps({"caption": text}).encode() for text in (A, B)]},
+        {"metadata": [json.dumps({"prompt": text}) for text in (A, B)]},
+        {"meta": pa.array([[("caption", A)], [("caption", B)]], pa.map_(pa.string(), pa.string()))},
+        {"caption.txt": [A, B]},
+        {"captions": [[A, "x"], [B]]},
+    ],
+)
+def test_captions_of_videos_in_parquet(here, columns):
+    texts, told = here.read({"0.parquet": parquet(mp4=[MP4 + b"a", MP4 + b"b"], **columns)})
+    assert texts == [A, B]
+    assert ("the first is used" in told) == ("left out" in told) == ("captions" in columns)
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from faceloom.building._neighbours.unused import Unused
 from faceloom.building._sources.tables import flags, hash_originals
 from faceloom.curation.captions._by_build import BY_BUILD
 from faceloom.curation.captions.store import FROM_FILE, Caption, write_captions
-from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions
+from faceloom.inputs._captions import SEVERAL, choose_headings, find_captions, lift_nested
 from faceloom.inputs._plain_text import decoded, one_line
 from faceloom.inputs._wording import LONG_S, no_caption
 from faceloom.runtime._tasks import map_tasks
@@ -46,8 +46,7 @@ _TASKS, _LEAST_VOLUMES = 32, 8
 """Few, because each task reads the record and lists the captions."""
 _SOURCES = pa.schema({"source": pa.uint64(), "original": pa.uint64(), "seconds": pa.float64(), "sampled": pa.bool_()})
 """A source, the one that it is a copy of, up to which second it is known, and whether it is a photo or has samples."""
-_ABOUT = ("meta", "info", "annotation", "data", "video", "clip", "label")
-"""Keys of JSON below which a caption may be. Below others, a ``text`` may be what is said."""
+_OF_TIMES = ("start", "begin", "offset", "time")
 _NO_FILE = ("", 0.0, None)
 
 
@@ -229,15 +228,25 @@ def _parse_json(text: str) -> tuple[str | None, str | None]:
     if isinstance(document, list) and len(document) == 1:
         (document,) = document
     cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
-    inner = (each for key, each in cells.items() if isinstance(each, dict) and key.lower().startswith(_ABOUT))
-    cells = {key: cell for each in (*inner, cells) for key, cell in each.items()}
+    cells = lift_nested(cells)
     chosen, others = choose_headings([*cells], [cells])
+    if timed := [each for each in chosen if _is_timed(cells[each])]:
+        chosen = [each for each in chosen if each not in timed]
+        if not find_captions(cells, chosen):
+            return None, f"{timed[0]!r} has times, like subtitles; give one caption for the whole video"
+        others = [each for each in others if each != chosen[0]]
     note = f"{others[0]!r} is not taken for the caption; if it is, call it caption" if others else None
     if texts := find_captions(cells, chosen):
         return texts[0], SEVERAL if texts[1:] else note
     if "url" in cells and "status" in cells:  # video2dataset's, which has given the address
         return None, note
     return None, note or "it has no caption under a key such as caption, prompt or text"
+
+
+def _is_timed(cell: object) -> bool:
+    """Whether it lists texts for parts of the video. Subtitles are called captions, too."""
+    items = cell if isinstance(cell, list) else []
+    return sum(isinstance(each, dict) and any(key.lower().startswith(_OF_TIMES) for key in each) for each in items) > 1
 
 
 def _take(path: str, answer: Any, done: Captioned) -> Caption | None:

@@ -23,7 +23,7 @@ from faceloom.inputs.tables import NoHeader, _copy_here, plain
 from faceloom.storage._archives.names import split_member
 from faceloom.storage.location import _is_url, location
 
-_SUFFIXES = (".csv", ".tsv", ".jsonl", ".json", ".parquet", ".xlsx")
+_SUFFIXES = (".csv", ".tsv", ".jsonl", ".ndjson", ".json", ".parquet", ".xlsx")
 _USUAL = re.compile(r"(?:metadata|captions?|prompts?)\.\w+|.*\.txt", re.IGNORECASE)
 _MOST_TABLES = 64
 """With one suffix and unusual names. More are annotations of single videos or shards, and would cost a request each."""

@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.inputs._captions import choose_headings, find_captions
+from faceloom.inputs._captions import choose_headings, find_captions, lift_nested
 from faceloom.storage._archives.entries import Entry, FormatError
 from faceloom.storage._archives.pages import ArrowFile, parsing, scan_column
 from faceloom.storage._archives.parts import Cursor, Parts
@@ -41,7 +41,7 @@ def scan_parquet(parts: Parts) -> Iterator[Entry]:
     table, columns = _open(parts), find_video_columns(parts)
     binary = [each.path for each in table.schema if each.logical_type.type == "NONE" and "BYTE" in each.physical_type]
     texts = [each.path for each in table.schema if each.logical_type.type in ("STRING", "JSON") or each.path in _NAMES]
-    texts += [each for each in binary if choose_headings([each], [])[0]]
+    texts += [each for each in binary if choose_headings([each], [])[0] or each == "json"]
     with parsing():
         for at in columns:
             heading, taken = table.schema[at].path.partition(".")[0], set[str]()
@@ -49,7 +49,9 @@ def scan_parquet(parts: Parts) -> Iterator[Entry]:
             rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
             sample = list(islice(rows, _SAMPLED))
             rows = chain(sample, rows)
-            captions, unused = choose_headings([*sample[0]] if sample else [], sample)
+            lifted = [*map(lift_nested, sample)]
+            captions, unused = choose_headings([*dict.fromkeys(chain.from_iterable(lifted))], lifted)
+            has_several = False
             for each in unused:
                 yield Entry(each, problem="is a column that is not taken for the captions; name it 'caption' if it is")
             for number, entry in enumerate(each for each, _ in _scan_groups(parts, table.metadata, at) if each):
@@ -60,8 +62,12 @@ def scan_parquet(parts: Parts) -> Iterator[Entry]:
                 taken.add(stem)
                 stem = f"{heading}/{stem}" if len(columns) > 1 else stem
                 yield entry._replace(name=stem + suffix, problem=None if entry.size else "is a row without a video")
-                for text in map(str.encode, find_captions(row, captions)[:1] if entry.size else ()):
+                found = find_captions(lift_nested(row), captions) if entry.size else []
+                has_several |= len(found) > 1
+                for text in map(str.encode, found[:1]):
                     yield Entry(f"{stem}.txt", len(text), crc=zlib.crc32(text), content=text)
+            if has_several:
+                yield Entry(captions[0], problem="has several captions for a video, of which only the first is used")
 
 
 def _open(parts: Parts) -> pq.ParquetFile:

@@ -17,7 +17,7 @@ from faceloom.storage._archives.tars import parse_header, scan_tar
 from faceloom.storage._archives.zips import HEADER, SPANNED, Unnamed, scan_zip
 from faceloom.storage._file_kinds import explain_stand_in
 
-FORMAT = 3
+FORMAT = 4
 """Raise it whenever an archive would get another index."""
 NESTED = "is an archive inside an archive; unpack the outer one first"
 _UNCHECKED = "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
