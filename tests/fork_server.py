@@ -68,6 +68,7 @@ def serve(listener: socket.socket) -> None:
     """Answer each request with the id of a fork, and later with its exit code. Ends when its input is readable."""
     own = _read_at_start(os.environ)
     _import_all()
+    _hash_models()
     gc.freeze()  # a collection would walk through, and so copy, all that was imported
     running = {}
     while sys.stdin not in (ready := select.select([sys.stdin, listener, *running], [], [])[0]):
@@ -102,6 +103,14 @@ def _import_all() -> None:
             import_module(name)
     del sys.modules["ray"]
     import_module("tests.remembering").install()
+
+
+def _hash_models() -> None:
+    """A process hashes each model that it loads, unless it has done so since the file last changed. Forks inherit that."""
+    models = import_module("faceloom.weights.models")
+    for model in models.files().values():
+        with suppress(FileNotFoundError):
+            models.file_sha256(models.cache_folder() / model.file)
 
 
 def _read_at_start(variables) -> dict[str, str]:

@@ -5,10 +5,24 @@ import shutil
 import pyarrow.parquet as pq
 import pytest
 
-from tests.e2e.command import faceloom
+from tests.e2e.command import BARE, faceloom
 from tests.e2e.conftest import long_man
 
 pytestmark = pytest.mark.e2e
+
+OPTIONS = (
+    "--for",
+    "musubi",
+    "--config",
+    "demo",
+    "--frames",
+    "49",
+    "--size",
+    "256x256",
+    *BARE,
+    "--set",
+    "run.face.workers=1",
+)
 
 
 def test_a_folder_its_zip_and_its_tar_give_the_same_clips(tmp_path):
@@ -19,7 +33,7 @@ def test_a_folder_its_zip_and_its_tar_give_the_same_clips(tmp_path):
     made = []
     for number, footage in enumerate((folder, zipped, tarred)):
         out = tmp_path / f"out{number}"
-        faceloom("build", footage, "--out", out, "--for", "musubi", "--config", "demo", "--frames", "49")
+        faceloom("build", footage, "--out", out, *OPTIONS)
         rows = pq.read_table(out / "dataset/ledger", columns=["clip_id", "source_key", "outcome"]).to_pylist()
         clips = {path.name: path.read_bytes() for path in (out / "export").rglob("*.mp4")}
         assert clips

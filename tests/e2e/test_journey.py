@@ -80,7 +80,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     film(footage / "call.mp4", np.concatenate([listener, speaker], axis=2), voice)
     film(footage / "mute.mp4", speaker)
     (tmp_path / "loud.py").write_text(f"GATE = {str(gate)!r}{MEASURE}")
-    cheap = sets(*CHEAP_SETTINGS, "run.block_clips=1", "window.most=2", "face.encoder=patches")
+    cheap = sets(*CHEAP_SETTINGS, "run.block_clips=1", "window.most=2", "face.encoder=patches", "flow.every=4")
     cheap += sets("copies.keep=all")  # all videos show the same speech
     cheap += sets("edits.replays=false")  # the listener runs back and forth
     build = ("build", footage, "--out", out, "--measure", f"{tmp_path}/loud.py:Loud", "--config", "demo", *cheap)

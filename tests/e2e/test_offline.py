@@ -53,6 +53,6 @@ def test_a_build_for_a_trainer_with_audio_needs_no_download_after_the_fetch(tmp_
 
     # Tests have neither pip's index nor the hub. The workers of a cluster that the command starts have its caches.
     assert (os.environ["PIP_NO_INDEX"], os.environ["HF_HUB_OFFLINE"]) == ("1", "1")
-    build = ("build", tmp_path / "footage", "--out", tmp_path / "out", "--frames", "97", *options)
+    build = ("build", tmp_path / "footage", "--out", tmp_path / "out", "--frames", "97", "--size", "256x256", *options)
     python("-m", "faceloom", *build, **caches, RAY_ADDRESS="local")
     assert pq.read_table(tmp_path / "out/export/outcomes")["outcome"].to_pylist() == ["exported"]
