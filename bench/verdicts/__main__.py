@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.verdicts.figures import Group, average, pool
+from bench.verdicts.figures import Group, average, pool, print_table
 from bench.verdicts.labelling import OURS, Maker, Video, read_makers
 from bench.verdicts.reading import cut_by_scenes, read_build
 from bench.verdicts.scoring import Score, Verdicts, score
@@ -38,28 +38,23 @@ def print_report(scored: Sequence[tuple[Maker, Video, Score]], *, by_video: bool
     if by_video:
         groups |= {f"{maker.repository}, {video.path}": [(maker.repository, each)] for maker, video, each in tuning}
     for title, summarise in (("pooled", pool), ("each video alike", average)):
-        _print_table(
+        print_table(
             [title, *summarise([])], [[name, *summarise(some).values()] for name, some in groups.items() if some]
         )
     gains, costs, faults = (
         sum((getattr(each, name) for _, _, each in tuning), Counter()) for name in ("gains_s", "costs_s", "faults")
     )
     rules = sorted(gains | costs, key=lambda rule: (-costs[rule], rule))
-    _print_table(
+    print_table(
         ["rule", "gains, s", "costs, s"], [[rule, f"{gains[rule]:.0f}", f"{costs[rule]:.0f}"] for rule in rules]
     )
-    _print_table(
+    print_table(
         ["fault that passes", "plain", "marginal"],
         [
             [fault, str(faults[fault, True]), str(faults[fault, False])]
             for fault in sorted({fault for fault, _ in faults})
         ],
     )
-
-
-def _print_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    if rows:
-        print(*(f"| {' | '.join(row)} |" for row in (headings, ["---"] * len(headings), *rows)), sep="\n", end="\n\n")
 
 
 def _read_builds(builds: Sequence[Path]) -> dict[str, tuple[Path, Verdicts]]:

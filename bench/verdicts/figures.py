@@ -51,6 +51,12 @@ def average(group: Group) -> dict[str, str]:
     }
 
 
+def print_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    """In Markdown; nothing without ``rows``."""
+    if rows:
+        print(*(f"| {' | '.join(row)} |" for row in (headings, ["---"] * len(headings), *rows)), sep="\n", end="\n\n")
+
+
 def _gather(group: Group, name: str) -> np.ndarray:
     return np.array([getattr(each, name) for _, each in group], float)
 

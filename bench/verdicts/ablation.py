@@ -1,0 +1,204 @@
+"""What does each search for overlays and insets add? Selects in labelled videos with all of them, then without each.
+
+    python -m bench.verdicts.ablation FOOTAGE --out FOLDER [--labels FOLDER] [--try NAME A.B=C ...]
+
+The settings are those of ``build --for musubi --frames auto``, but nothing is encoded, and long videos are not cut into
+pieces. ``--try`` adds a row with other settings. FOLDER keeps the verdicts of each video, so the same command resumes.
+"""
+
+import argparse
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
+from multiprocessing import get_context
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from pydantic import TypeAdapter
+
+from bench.verdicts.figures import pool, print_table
+from bench.verdicts.labelling import OURS, read_makers
+from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
+from faceloom.building._recipe import Recipe
+from faceloom.curation._analyse import footage
+from faceloom.curation._analyse.parts import Part
+from faceloom.curation._analyse.store import Store, Table, digest
+from faceloom.curation._analyse.tables import EMBLEMS, OVERLAYS, PANELS
+from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._select.selection import Selection
+from faceloom.curation._vision import overlay_search
+from faceloom.curation._vision.emblems import EmblemFinder
+from faceloom.curation._vision.overlay_search import OverlaySearch
+from faceloom.curation._vision.overlays import Overlays
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.footage.video import Probe, probe
+from faceloom.curation.manifest.clips import Clip
+from faceloom.weights.models import file_sha256, model_path
+
+
+class _Search(NamedTuple):
+    """A function of ``owner``, the ``table`` that depends on it, and what it returns if it finds ``nothing``."""
+
+    owner: object
+    function: str
+    table: str = OVERLAYS.name
+    nothing: Callable[..., object] = lambda *_: []
+
+
+_SEARCHES = {
+    "text": _Search(overlay_search, "find_laid_text"),
+    "shapes": _Search(overlay_search, "find_graphics"),
+    "new colours": _Search(overlay_search, "find_new_colours"),
+    "strips": _Search(overlay_search, "find_strips"),
+    "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS.name, lambda *_: Overlays([], [])),
+    "emblems": _Search(EmblemFinder, "emblems", EMBLEMS.name, lambda _: Overlays([], [])),
+    "dark heads": _Search(footage, "dark_foreground", OVERLAYS.name, lambda *_: None),
+    "own picture": _Search(footage, "own_picture", PANELS.name, lambda _edges, _face, panel, _content: panel),
+}
+_SETTINGS = {"all": (), "without the probe": ("overlays.probe=false",), "without inset": ("inset.max_support=1",)}
+_WORKERS = 2  # each may keep 6 GB of frames
+_KEPT = TypeAdapter(dict[str, Verdicts])
+
+
+class _Store(Store):
+    """Shares all results between the variants, except those of the search that is ``off``."""
+
+    off: _Search | None = None
+
+    def get(self, table: Table[Any], inputs: object, *rest: Any) -> Any:
+        if self.off and table.name == self.off.table:
+            inputs = [inputs, self.off.function]
+        return super().get(table, inputs, *rest)
+
+
+@cache
+def _load_tools() -> FaceTools:
+    return FaceTools.load(model_path("face_landmarker", "census"), _configure(()))
+
+
+@cache
+def _configure(changes: tuple[str, ...]) -> CurationConfig:
+    return Recipe("musubi", "auto", overrides=("run.face.kept_mib=6000", *changes)).settings()
+
+
+@contextmanager
+def _remembering() -> Iterator[None]:
+    """Within one video, the variants share its decoded frames, and the finds of the searches that stay on."""
+
+    def remember(owner: object, name: str, key: Callable[..., object], keep: Callable[[Any], Any] = list) -> Any:
+        compute, known = getattr(owner, name), {}
+
+        def answer(*given: Any) -> Any:
+            if (found := key(*given)) not in known:
+                known[found] = keep(compute(*given))
+            return known[found]
+
+        return patch.object(owner, name, answer)
+
+    def view(search: OverlaySearch, frames: Any, faces: object) -> Any:
+        return viewed(search, [*frames], faces)
+
+    def same(result: object) -> object:
+        return result
+
+    with ExitStack() as stack:
+        stack.enter_context(remember(OverlaySearch, "view", lambda _, frames, faces: digest([frames[0][::16], faces])))
+        viewed = OverlaySearch.view
+        for each in (
+            patch.object(OverlaySearch, "view", view),
+            remember(OverlaySearch, "find_lines", lambda _, views: id(views)),
+            remember(overlay_search, "find_laid_text", lambda views, *_: id(views)),
+            remember(overlay_search, "find_graphics", id),
+            remember(overlay_search, "find_new_colours", id),
+            remember(footage, "dark_foreground", lambda frame, faces: digest([frame[::16, ::16], faces]), same),
+            remember(footage, "SharedReader", lambda probed, *limits: (probed.pts_s[0], *limits), same),
+        ):
+            stack.enter_context(each)
+        yield
+
+
+def _read_verdicts(selection: Selection, probed: Probe) -> Verdicts:
+    crops = {each.clip.clip_id: (each.window.longer or each.window).crop for each in selection.chosen}
+    verdicts, size = Verdicts(), (probed.width, probed.height) * 2
+    for each in selection.stretches or ():
+        if crop := crops.get(each.sample):
+            corners = crop.x, crop.y, crop.x + crop.w, crop.y + crop.h
+            verdicts.clips.append(
+                Delivered(each.t0_s, each.t1_s, tuple(a / b for a, b in zip(corners, size, strict=True)))
+            )
+        else:
+            verdicts.lost.append(Lost(each.t0_s, each.t1_s, each.rule, each.outcome == "rejected"))
+    return verdicts
+
+
+def _watch(search: _Search, finders: set[_Search]) -> Any:
+    """A patch that adds ``search`` to ``finders`` if it finds anything."""
+    find = getattr(search.owner, search.function)
+
+    def watched(*given: object) -> object:
+        found = [*found] if isinstance(found := find(*given), Iterator) else found
+        if found != search.nothing(*given):
+            finders.add(search)
+        return found
+
+    return patch.object(search.owner, search.function, watched)
+
+
+def judge_video(path: Path, out: Path, settings: Mapping[str, Sequence[str]]) -> dict[str, Verdicts]:
+    """The verdicts on one video, with each of the ``settings`` and without each search."""
+    kept = out / f"{path.name}.json"
+    if kept.exists() and settings.keys() <= (found := _KEPT.validate_json(kept.read_bytes())).keys():
+        return found
+    clip = Clip("footage", path.name, str(path))
+    store, probed, finders = _Store(clip.clip_id, "source"), probe(clip.path, salvage=True), set[_Search]()
+    parts: list[Part] = []
+
+    def select(*changes: str) -> Verdicts:
+        pipeline = ClipPipeline(clip, _load_tools(), _configure(changes), StepClock(), store)
+        if parts:  # looking for damage again would decode the video
+            return _read_verdicts(pipeline.decide_parts(parts), probed)
+        with patch.object(pipeline, "decide_parts", wraps=pipeline.decide_parts) as deciding:
+            selection = pipeline.decide(probed)
+        parts.extend(deciding.call_args.args[0])
+        return _read_verdicts(selection, probed)
+
+    with _remembering(), ExitStack() as watches:
+        for search in _SEARCHES.values():
+            watches.enter_context(_watch(search, finders))
+        found = {name: select(*changes) for name, changes in settings.items()}
+        for name, search in _SEARCHES.items():
+            store.off = search
+            with patch.object(search.owner, search.function, search.nothing):
+                found[f"without {name}"] = select() if search in finders else found["all"]
+    kept.write_bytes(_KEPT.dump_json(found))
+    return found
+
+
+def main() -> None:
+    """Print a table for the makers for tuning, and one for those who are kept aside."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("footage", type=Path)
+    parser.add_argument("--out", type=Path, required=True)
+    parser.add_argument("--labels", type=Path, default=OURS)
+    parser.add_argument("--try", dest="tries", nargs="+", action="append", default=[], metavar=("NAME", "A.B=C"))
+    given = parser.parse_args()
+    given.out.mkdir(parents=True, exist_ok=True)
+    paths = {file_sha256(path): path for path in given.footage.rglob("*") if path.is_file()}
+    labelled = [(maker, each) for maker in read_makers(given.labels) for each in maker.videos if each.sha256 in paths]
+    judge = partial(judge_video, out=given.out, settings=_SETTINGS | {name: rest for name, *rest in given.tries})
+    with ProcessPoolExecutor(_WORKERS, get_context("spawn")) as workers:
+        judged = [*zip(labelled, workers.map(judge, [paths[each.sha256] for _, each in labelled]), strict=True)]
+    for side, is_aside in ("for tuning", False), ("kept aside", True):
+        if rows := [(maker.repository, video, found) for (maker, video), found in judged if maker.is_aside == is_aside]:
+            cells = {
+                name: pool([(maker, score(video, found[name])) for maker, video, found in rows]) for name in rows[0][2]
+            }
+            print_table([side, *pool([])], [[name, *each.values()] for name, each in cells.items()])
+
+
+if __name__ == "__main__":
+    main()
