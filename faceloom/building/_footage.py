@@ -11,7 +11,7 @@ from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._audio_files import audio_beside
 from faceloom.curation.manifest._finding.archives import is_packed
 from faceloom.curation.manifest._finding.names import is_video
-from faceloom.curation.manifest._finding.unsuffixed import has_video_content
+from faceloom.curation.manifest._finding.unsuffixed import has_video_content, is_vague
 from faceloom.curation.manifest._listing import ASK_FOR_PHOTOS, PLAIN, ListingConfig
 from faceloom.curation.manifest._survey import current_survey, surveying
 from faceloom.curation.manifest.adapters.entries import Entry
@@ -99,7 +99,7 @@ def folder_entries(root: Path) -> Iterator[Entry]:
 
 def _is_unsuffixed_video(file: Path) -> bool:
     try:
-        return not file.suffix and has_video_content(str(file))
+        return (not file.suffix or is_vague(file.name)) and has_video_content(str(file))
     except OSError:  # reading it as a list gives the message
         return False
 

@@ -10,6 +10,7 @@ _SYSTEM_FOLDERS = frozenset(
     {"@eadir", ".@__thumb", "#recycle", "@recycle", "$recycle.bin", "#snapshot", "@recently-snapshot"}
     | {"__macosx", ".appledouble"}
 )
+_OLD_BINS = ("RECYCLER", "RECYCLED")  # of Windows; in small letters, they are ordinary words
 
 
 def is_hidden(path: str) -> bool:
@@ -24,7 +25,7 @@ def is_companion(name: str) -> bool:
 
 def is_system_folder(name: str) -> bool:
     """Whether a NAS, macOS or Windows keeps its own files there."""
-    return name.lower() in _SYSTEM_FOLDERS or name.startswith(".Trash")
+    return name.lower() in _SYSTEM_FOLDERS or name.startswith(".Trash") or name in _OLD_BINS
 
 
 def compose(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Recognises videos without a suffix by their first bytes."""
+"""Recognises videos by their first bytes, where the name says nothing."""
 
 import os
 import re
@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from faceloom.curation.manifest._finding.contents import Contents
+from faceloom.curation.manifest._finding.names import is_hidden
+from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._survey import Survey
 from faceloom.shards._format.storage import read_range
 from faceloom.storage._archives.names import is_archive
@@ -13,8 +15,17 @@ from faceloom.storage._file_kinds import HEAD_BYTES, VIDEO_HEAD
 from faceloom.storage.location import _is_url, location
 
 _HASH = re.compile(r"[0-9a-fA-F-]+")
+_VAGUE = (".bin", ".blob", ".dat", ".data", ".video", ".unknown_video")
 _SAMPLED, _MOST_READ = 64, 1000
 _CLUSTER_FILES = 16_384
+
+
+def is_vague(name: str) -> bool:
+    """Whether a file's name leaves its kind open, as ``talk`` and ``talk.bin`` do.
+
+    Other suffixes are believed: a proxy, a backup and half a download all begin like a video.
+    """
+    return "." not in name or (name.lower().endswith(_VAGUE) and not is_hidden(name))
 
 
 def has_video_content(path: str) -> bool:
@@ -28,11 +39,12 @@ def read_head(path: str, count: int = HEAD_BYTES) -> bytes:
     return read_range(location(path), 0, count) if can_be_read else b""
 
 
-def find_unsuffixed(survey: Survey, contents: Contents) -> dict[str, list[str]]:
+def find_unsuffixed(survey: Survey, contents: Contents, listing: ListingConfig) -> dict[str, list[str]]:
     """The names of such videos, by folder. Of very many files with similar names, a sample speaks for all if it agrees."""
     alike: defaultdict[tuple[int, bool], list[tuple[str, str]]] = defaultdict(list)
     for folder, place in contents.places.items():
-        names = {name for name in place.names if "." not in name and not place.is_hidden and not is_archive(name)}
+        vague = filter(is_vague, place.names) if listing.as_shown else (each for each in place.names if "." not in each)
+        names = {name for name in vague if not place.is_hidden and not is_archive(name)}
         for name in sorted(names):
             if not _is_first_part(survey, folder, name, names):
                 alike[len(name), _HASH.fullmatch(name) is not None].append((folder, name))

@@ -74,7 +74,7 @@ def walk_footage(survey: Survey, root: str, listing: ListingConfig, skip: Skip =
             photos.drop_animated(survey, contents)
         if listing.frames_fps is None:
             composites.note_frames(contents)
-    unsuffixed = find_unsuffixed(survey, contents)
+    unsuffixed = find_unsuffixed(survey, contents, listing)
     if all_shapes:
         for folder, names in unsuffixed.items():
             place = contents.places[folder]

@@ -55,6 +55,17 @@ def test_a_link_shows_a_hidden_folder_and_what_hides_beside_a_packed_folder_is_n
     assert "c.mp4: hidden" in found.told
 
 
+@pytest.mark.parametrize("given", ["", "a.tar"])
+def test_first_bytes_decide_where_a_name_says_nothing(root, tmp_path, given):
+    videos = {name: MP4 + name.encode() for name in ("a.bin", "AVSEQ01.DAT", "k1.video")}
+    files = videos | {"a.txt": "a man", "weights.bin": "numbers", "b.mp4": "b", "c.mp4.part": MP4, "GL01.LRV": MP4}
+    footage = write(root, {given: files} if given else files) / given
+    found = Listed(footage, tmp_path, NEW)
+    assert set(found.rows) == {*videos, "b.mp4"}
+    assert found.captions == {"a.bin": "a man"}
+    assert [*Listed(footage, tmp_path, BEGUN).rows] == ["b.mp4"]
+
+
 def pack_in(page, files):
     marks = {name: chr(65 + at) * len(name.encode(page)) for at, name in enumerate(files)}
     data = pack("a.zip", {marks[name]: content for name, content in files.items()})

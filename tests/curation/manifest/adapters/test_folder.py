@@ -81,6 +81,7 @@ def test_all_endings_that_ffmpeg_gives_to_footage_are_those_of_videos():
 def test_what_macos_and_a_nas_put_beside_the_files_is_left_out_and_named(tmp_path, put):
     put("a.mov", "._a.mov", "b/._c.MP4", "._notes.txt", ".DS_Store", "b/#recycle.mp4")
     folders = ["@eaDir", "#recycle", "b/@eaDir", "b/__MACOSX", "@Recycle", ".Trash-1000", ".Trashes", "$RECYCLE.BIN"]
+    folders.append("RECYCLER")
     put(*(f"{folder}/a.mov/SYNOPHOTO_FILM_M.mp4" for folder in folders), *(f"{folder}/x.mp4" for folder in folders))
     listing = list_folder(tmp_path)
     assert listing.keys == ["a.mov", "b/#recycle.mp4"]
