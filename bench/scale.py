@@ -6,6 +6,7 @@ The real ``build`` runs with stand-ins for the analysis. A build of ``--calls`` 
 two nodes, and only it takes stills. The builds of ``--samples`` decide a block per task, and their difference gives the costs
 of a sample. The smaller runs again with nothing new, and with 1 % more videos. Requests are counted in small real builds,
 and ``bench.scale_audit`` runs last. FOLDER needs 30 GB, and keeps each measurement, so the same command resumes.
+Put it on a RAM disk, or the stand-ins spend most of their time in ``fsync``.
 
 Each video gives three tiny samples, and one video in 14 is a copy. The mock S3 has 20 ms of delay.
 """
