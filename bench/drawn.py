@@ -15,6 +15,7 @@ from PIL import Image, ImageOps
 
 from bench.refitting import store_version
 from faceloom import Window
+from faceloom.curation.measure._siglip import fetch_model
 from faceloom.curation.measure.words import Words
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
@@ -45,7 +46,7 @@ class Still(Window):
 
 def store_captions(words: Words) -> None:
     """Write the embeddings of the loaded measure as a new version of ``drawn_captions``. The file names its texts."""
-    siglip, folder, row = words.loaded, words._folder(), hub.recorded(words.model)
+    siglip, folder, row = words.loaded, fetch_model(words.model, "the model"), hub.recorded(words.model)
     embedded = {text: (siglip._scale * each).astype(np.float16) for text, each in siglip._texts.items()}
     files = sorted(filter(Path.is_file, folder.iterdir()))
     sources = [(str(folder), row.hub_id, row.licence)] if row else []

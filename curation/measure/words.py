@@ -8,13 +8,10 @@ import numpy as np
 from pydantic import BeforeValidator, Field, StringConstraints, field_validator
 
 from faceloom.config import Section
-from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder, siglip_pixels
+from faceloom.curation._features.face_tokens import FaceConfig, describe_encoder
+from faceloom.curation.measure._siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import Window
-from faceloom.errors import UserError
-from faceloom.host.device import repeatable_inference, torch_device
-from faceloom.weights import hub
-from faceloom.weights.models import file_sha256
 
 _KEY = "measures.words.model"
 _Texts = Annotated[
@@ -95,21 +92,18 @@ class Words(Measure):
 
     def fetch(self) -> None:
         """SigLIP, 3.5 GB."""
-        self._folder()
+        fetch_model(self.model, _KEY)
 
     def weight_hashes(self) -> list[str]:
         """A model that Faceloom knows by its revision need not be downloaded for this."""
-        if row := hub.recorded(self.model):
-            return [row.revision]
-        folder = self._folder()
-        return [file_sha256(file) for file in (*sorted(folder.glob("*.safetensors")), folder / "tokenizer.json")]
+        return hash_model(self.model, _KEY)
 
     def load(self, device: str) -> "_Siglip":
         """Embeds the phrases, and keeps only the vision tower."""
         stored = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
         assert stored is not None
         texts = [text for each in (_DRAWN, *self.phrases.values()) for text in (*each.text, *each.against)]
-        return _Siglip(self._folder(), stored.fingerprint, texts, device)
+        return _Siglip(fetch_model(self.model, _KEY), stored.fingerprint, texts, device)
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Takes the middle frame, or for the face a sample's stored tokens, which saves the vision tower's time."""
@@ -121,69 +115,19 @@ class Words(Measure):
             images["frame"] = siglip.pooled(siglip.tokens(window.frames(once)[0]))
         return {name: siglip.score(images[each.of], each) for name, each in {"drawn": _DRAWN, **self.phrases}.items()}
 
-    def _folder(self) -> Path:
-        folder = hub.fetch(self.model, wanted_by=_KEY) or Path(self.model)
-        if not (folder / "config.json").is_file() or not (folder / "tokenizer.json").is_file():
-            raise UserError(
-                f"{_KEY}: {self.model!r} has no config.json or no tokenizer.json; give a whole SigLIP model"
-            )
-        return folder
 
-
-class _Siglip:
-    """The vision tower with its pooling head, and the embeddings of ``texts``."""
+class _Siglip(VisionTower):
+    """The vision tower, and the embeddings of ``texts``."""
 
     def __init__(self, folder: Path, fingerprint: str, texts: Sequence[str], device: str) -> None:
-        import torch
-        from tokenizers import Tokenizer  # transformers' own needs sentencepiece
-        from transformers import SiglipModel
-
-        self.fingerprint = fingerprint
-        self._device = torch_device("cuda" if device == "cuda" else "cpu", "the device of the measure words")
-        model, report = SiglipModel.from_pretrained(
-            folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
-        )
-        if absent := sorted(report["missing_keys"]):
-            raise UserError(f"{_KEY}: {folder} lacks {absent[0]}; give a SigLIP model with its text tower")
-        tokenizer, length = (
-            Tokenizer.from_file(str(folder / "tokenizer.json")),
-            model.config.text_config.max_position_embeddings,
-        )
-        # As in training: padded to the full length with the end token, and without an attention mask.
-        tokenizer.enable_padding(pad_id=tokenizer.token_to_id("</s>"), length=length)
-        self._texts: dict[str, np.ndarray] = {}
-        for text in dict.fromkeys(texts):  # one by one, so that no score depends on the other phrases
-            if len(ids := tokenizer.encode(text).ids) > length:
-                raise UserError(f"the phrase {text!r} has {len(ids)} tokens, but SigLIP reads {length}; shorten it")
-            with repeatable_inference():
-                self._texts[text] = _unit(model.text_model(torch.tensor([ids])).pooler_output[0].numpy())
-        self._scale = float(model.logit_scale.detach().exp())
-        self._size: int = model.config.vision_config.image_size
-        self._vision = model.vision_model.to(self._device)
-
-    def tokens(self, image: np.ndarray) -> np.ndarray:
-        """uint8 RGB ``[H, W, 3]`` → float16 ``[tokens, width]``, as a sample stores them."""
-        import torch
-
-        pixels = torch.from_numpy(siglip_pixels(image, self._size)).to(self._device)
-        with repeatable_inference():
-            return np.asarray(self._vision(pixels[None]).last_hidden_state[0].cpu().numpy(), np.float16)
-
-    def pooled(self, tokens: np.ndarray) -> np.ndarray:
-        """The image's embedding, of length 1."""
-        import torch
-
-        with repeatable_inference():
-            return _unit(
-                self._vision.head(torch.from_numpy(tokens.astype(np.float32)).to(self._device)[None])[0].cpu().numpy()
-            )
+        super().__init__(model := load_model(folder, _KEY), device)
+        tower = TextTower(model, folder)
+        self.fingerprint, self._scale = fingerprint, tower.scale
+        # One by one, so that no score depends on the other phrases.
+        self._texts = {text: tower.embed(text) for text in dict.fromkeys(texts)}
 
     def score(self, image: np.ndarray, phrase: Phrase) -> float:
         """The softmax over all captions of ``phrase``, summed over its ``text``."""
         logits = self._scale * np.array([self._texts[text] @ image for text in (*phrase.text, *phrase.against)])
         odds = np.exp(logits - logits.max())
         return float(odds[: len(phrase.text)].sum() / odds.sum())
-
-
-def _unit(vector: np.ndarray) -> np.ndarray:
-    return np.asarray(vector.astype(np.float64) / np.linalg.norm(vector))

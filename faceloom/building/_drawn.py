@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 
 from faceloom.building._remembering import remember
-from faceloom.curation._features.face_tokens import FaceConfig, _is_papers, _without_report, describe_encoder
+from faceloom.curation._features.face_tokens import FaceConfig, _is_papers, describe_encoder
 from faceloom.curation._networks.siglip_head import PoolingHead
 from faceloom.curation.adding._columns.stored_window import StoredSample, StoredWindow, stored_samples
 from faceloom.curation.config import CurationConfig
@@ -67,7 +67,8 @@ def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
     ``embedded`` has that model's embeddings of the captions, by text and times its scale. ``bench.drawn`` writes them.
     """
     if not (_is_papers(model) and (folder := hub.cached(model))):
-        words = _loaded(Words(model=model))
+        words = Words(model=model)
+        words = words.using(words.load("cpu"))
         return lambda window: words(window)["drawn"]
     pool, encoder = PoolingHead(folder), describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
     with np.load(embedded, allow_pickle=False) as stored:
@@ -81,20 +82,6 @@ def _load_scorer(model: str, embedded: Path) -> Callable[[Window], float]:
         return float(odds[: len(_DRAWN.text)].sum() / odds.sum())
 
     return score
-
-
-def _loaded(words: Words) -> Words:
-    """Without the progress bar and the warnings of transformers, which would land in the summary of the build."""
-    from transformers.utils import logging
-
-    had_bar = logging.is_progress_bar_enabled()
-    logging.disable_progress_bar()
-    try:
-        with _without_report():
-            return words.using(words.load("cpu"))
-    finally:
-        if had_bar:
-            logging.enable_progress_bar()
 
 
 def _spread(dataset: Path, record: DatasetRecord) -> list[StoredSample]:

@@ -113,4 +113,4 @@ def scoring(folder):
 
 
 def test_words_are_scored_on_the_gpu(siglip):  # noqa: F811
-    assert on_fake_gpu(scoring, siglip[0]).waits == {"upload words.py": 2, "download words.py": 2}
+    assert on_fake_gpu(scoring, siglip[0]).waits == {"upload _siglip.py": 2, "download _siglip.py": 2}
