@@ -55,7 +55,7 @@ def prepare(dataset: AnyPath, layer: str, source: str | None = None, overrides: 
     dataset = find_dataset(dataset)
     if layer not in ADDED_LAYERS:
         raise UserError(
-            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)}, or make latents with: faceloom encode"
+            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)} or search, or make latents with: faceloom encode"
         )
     base = finished_base(dataset)
     before = begun(dataset, layer, base)

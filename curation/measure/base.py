@@ -70,6 +70,8 @@ class Measure(Section):
     """Whether a GPU makes it faster. With ``run.measure.gpus``, it then runs in a pool of its own."""
     _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
     """Settings of Faceloom's own measures: what each does, and the statistics that a change of it makes stale."""
+    _gives_vector: ClassVar[bool] = False
+    """Whether its only result is a packed vector. Only a finished dataset can store that."""
 
     def fetch(self) -> None:
         """Download what this machine lacks. Called before a run, unless it is only planned, and in each worker."""

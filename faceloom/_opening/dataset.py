@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from numbers import Integral
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +11,7 @@ import pyarrow.compute as pc
 
 from faceloom._opening.notebook import Sample, html_table
 from faceloom._opening.packages import explain_missing_package
+from faceloom._opening.searching import find_direction, read_best, score_samples
 from faceloom._opening.selection import Selection
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
@@ -97,6 +99,30 @@ class Dataset:
             tables = (rows.filter(pc.is_in(rows["clip_id"], ids)) for rows in tables)
         batches = (batch for rows in tables for batch in rows.select(schema.names).to_batches())
         return pa.RecordBatchReader.from_batches(schema, batches)
+
+    def search(
+        self,
+        phrase: str | None = None,
+        *,
+        like: str | None = None,
+        columns: Sequence[str] = ("clip_id", "source_key"),
+        limit: int | None = 100,
+        where: str | None = None,
+        scope: Scope = "training",
+    ) -> pa.Table:
+        """The ``limit`` samples that fit ``phrase``, or look ``like`` the clip with that id, best first; None gives all.
+
+        Needs ``faceloom add DATASET search``; samples that failed there are left out. After the ``columns`` comes
+        ``match``: the log-odds of the phrase against any person, or the cosine to the example. The model, and up to
+        1 GiB of vectors, stay in memory.
+        """
+        if limit is not None and not (isinstance(limit, Integral) and limit > 0):
+            raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
+        table = SampleTable(self.path)
+        scores = score_samples(self.path, find_direction(self.path, phrase, like))
+        if (ids := _select(table, where)) is not None:
+            scores = scores.filter(pc.is_in(scores["clip_id"], ids))
+        return read_best(table, scores, [columns] if isinstance(columns, str) else columns, scope, limit)
 
     def sql(self, query: str) -> pa.Table:
         """Answer one SELECT over the views of ``faceloom audit sql``, such as ``ledger``, ``stretches`` and ``people``."""

@@ -72,6 +72,10 @@ class Export(Dataset):
         """Refuses, because the tars need no filter."""
         raise UserError(f"give the tars in {self.path / 'shards'} to webdataset.WebDataset itself, or use torch()")
 
+    def search(self, *_: Any, **__: Any) -> NoReturn:
+        """Refuses, because the vectors are a dataset's."""
+        raise UserError(f"{self.path} is an export; open its build for search()")
+
     def sql(self, query: str) -> NoReturn:  # noqa: ARG002
         """Refuses, because the views are a dataset's."""
         raise UserError(f"{self.path} is an export; use samples(where=…), or open its build for sql()")

@@ -23,6 +23,7 @@ from faceloom.building._update import take_steps
 from faceloom.host._counting import showing_counts
 from faceloom.shards._format.catalogue import may_have_catalogue
 from faceloom.shards._format.decisions import read_decisions
+from faceloom.shards._format.measures import find_vectors
 from faceloom.storage._runs import driving
 from faceloom.storage.transfers import attempts
 
@@ -73,11 +74,12 @@ class Build:
 
 def _list_unasked_steps(setup: Setup) -> list[Step]:
     """List the steps whose names would mislead. They may still keep what an earlier run has made up to date."""
-    reviewed = filter(None, [setup.request.dataset, setup.reused_dataset])
+    datasets = list(filter(None, [setup.request.dataset, setup.reused_dataset]))
     asked = {
         Step.CATALOGUE: may_have_catalogue(setup.request.dataset),
-        Step.CUTS: any(each.action == "cut" for root in reviewed for each in read_decisions(root)),
+        Step.CUTS: any(each.action == "cut" for root in datasets for each in read_decisions(root)),
         Step.TRANSCRIPTS: setup.transcripts is not None,
+        Step.SEARCH: any(map(find_vectors, datasets)),
         Step.PEOPLE: setup.config.people.find,
         Step.CHOICE: bool(setup.request.person),
         Step.COPIES: setup.config.copies.keep == "best",

@@ -27,6 +27,7 @@ class Step(Enum):
     DECISIONS = "bringing in review decisions"
     CUTS = "making the cuts from the review"
     TRANSCRIPTS = "updating the transcripts"
+    SEARCH = "extending the vectors for search"
     NEIGHBOURS = "reading the files beside the videos"
     PEOPLE = "sorting faces into people"
     CHOICE = "choosing people"
@@ -40,7 +41,7 @@ class Step(Enum):
     NOTES = "looking at the samples"
 
 
-_WITH_OWN_DISPLAY = {Step.CURATE, Step.TRANSCRIPTS, Step.PROMPTS, Step.STILLS, Step.EXPORT}
+_WITH_OWN_DISPLAY = {Step.CURATE, Step.TRANSCRIPTS, Step.SEARCH, Step.PROMPTS, Step.STILLS, Step.EXPORT}
 """These get no spinner, because they start a live display of their own."""
 
 

@@ -18,6 +18,7 @@ from faceloom.building._person.choosing import choose_people
 from faceloom.building._prompts.inheriting import inherit_captions
 from faceloom.building._prompts.view import View
 from faceloom.building._request import Request, read_settings
+from faceloom.building._searching import extend_vectors
 from faceloom.building._setup import Setup
 from faceloom.building._steps import Step, StepDisplay
 from faceloom.building._stills.run import Stills, Wishes, update_stills
@@ -63,8 +64,10 @@ def take_steps(
     file_notes, choice, wishes = [], None, Wishes()
     if may_have_grown:
         config = setup.config if setup else request.recipe.settings(begun=read_settings(dataset))
+        shown = console or Console(quiet=True)
         if transcripts := setup.transcripts if setup else LateTranscripts.split_off(request)[1]:
-            steps.run(Step.TRANSCRIPTS, transcripts.add, config, console or Console(quiet=True), request.address)
+            steps.run(Step.TRANSCRIPTS, transcripts.add, config, shown, request.address)
+        say(steps.run(Step.SEARCH, extend_vectors, dataset, reused, config, shown, request.address))
         file_notes = steps.run(Step.NEIGHBOURS, _read_neighbours, dataset, config, setup)
     # Also without new samples: a review may have ended between a merge and its effect.
     people = steps.run(Step.PEOPLE, sort_people, dataset, "build" if setup else "export", reused)

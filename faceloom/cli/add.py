@@ -1,4 +1,4 @@
-"""``faceloom add``: optical flow and face tokens for a finished dataset."""
+"""``faceloom add``: optical flow, face tokens and vectors for search, for a finished dataset."""
 
 from functools import partial
 from typing import Annotated
@@ -7,6 +7,7 @@ import typer
 
 from faceloom.cli.answers import text_console
 from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Overrides, PlanOnly, RayAddress
+from faceloom.errors import UserError
 from faceloom.runtime import logs
 from faceloom.storage.transfers import attempts
 
@@ -16,17 +17,35 @@ commands = typer.Typer()
 @commands.command("add", epilog="Example: faceloom add talks flow face-tokens --set run.flow.gpus=0.25")
 def add(
     dataset: DatasetFolder,
-    layers: Annotated[list[str], typer.Argument(metavar="LAYER...", help="What to add: flow, face-tokens, or both.")],
+    layers: Annotated[
+        list[str], typer.Argument(metavar="LAYER...", help="What to add: flow, face-tokens, or both; or search.")
+    ],
     source: ConfigSource = None,
     overrides: Overrides = None,
     plan: PlanOnly = False,
     address: RayAddress = None,
     log_file: LogFile = None,
+    phrases: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--phrase",
+            metavar="NAME=TEXT",
+            help="Keep the search for TEXT as the column search_NAME; NAME= removes it. May be repeated.",
+        ),
+    ] = None,
 ) -> None:
-    """Add optical flow or SigLIP face tokens to a finished dataset, from its shards alone.
+    """Add optical flow, SigLIP face tokens or vectors for search to a finished dataset, from its shards alone.
 
     The settings are those of `faceloom curate`. Without --config, flow has those that the dataset was curated with.
+    Search takes measures.search.model, run.face.* and run.measure.gpus; later builds extend it.
     """
+    if set(layers) == {"search"}:
+        from faceloom.curation.adding._search.run import add_search
+
+        add_search(dataset, phrases or (), source, overrides or (), text_console(), address, log_file, plan_only=plan)
+        return
+    if phrases or "search" in layers:
+        raise UserError(f"search and its --phrase need a command of their own: faceloom add {dataset} search")
     from faceloom.curation._features.face_tokens import fetch_encoder
     from faceloom.curation.adding.display import advice, model_words, plan_table
     from faceloom.curation.adding.plan import pool_size, prepare

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import read_decisions, write_decisions
-from faceloom.shards._format.measures import read_measures, read_values, write_parts
+from faceloom.shards._format.measures import read_measures, read_values, read_vectors, write_parts
 from faceloom.shards._format.people import read_people, write_people
 from faceloom.shards._format.people_of_samples import has_people
 from faceloom.shards._format.prompts import PromptsRecord, read_prompts, write_prompts
@@ -92,4 +92,8 @@ def carry_measures(made: Derivation) -> None:
         if not measure.shortfall(made.record):
             parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in made.parts)
             clips = [rows["clip_id"].combine_chunks() for rows in parts]
-            write_parts(made.out, made.new, measure, read_values(made.source, measure), clips)
+            if measure.has_vectors:
+                values = pa.concat_tables(read_vectors(made.source, measure)).drop_columns("part")
+            else:
+                values = read_values(made.source, measure)
+            write_parts(made.out, made.new, measure, values, clips)

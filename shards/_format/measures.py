@@ -2,6 +2,8 @@
 
 ``measures/NAME/part-NNNNN.parquet`` has the values of the clips in that part of the ledger. ``measures/NAME/measure.json``
 declares the columns, and lists the parts when all are written. It holds no code, and names nothing to import.
+
+The parts of ``measures/search`` also have a vector for each sample. The columns of its phrases are computed from those.
 """
 
 import hashlib
@@ -16,11 +18,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from pydantic import StringConstraints
+from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.catalogue import Catalogue, Extract, Run, may_have_catalogue
+from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract, Run, may_have_catalogue
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import Record, SealedRecord
@@ -37,10 +40,12 @@ from faceloom.shards._format.storage import (
     write_table,
 )
 from faceloom.shards._format.tar_check import Problem
+from faceloom.shards._format.vectors import VECTOR, score_vectors
 from faceloom.shards.dataset import DatasetRecord, ledger_path, part_name
 
 MEASURES_FOLDER = "measures"
 RECORD_NAME = "measure.json"
+SEARCH = "search"
 Kind = Literal["number", "integer", "boolean", "text"]
 _TYPES = {"number": pa.float64(), "integer": pa.int64(), "boolean": pa.bool_(), "text": pa.string()}
 _PART = re.compile(r"part-\d+\.parquet")
@@ -67,6 +72,13 @@ class Bound(Record):
     absolute: bool = False
 
 
+class Phrase(Record):
+    """A column whose value is the product of a sample's vector with ``direction``, which stands for ``text``."""
+
+    text: str
+    direction: tuple[float, ...]
+
+
 class MeasureRecord(SealedRecord):
     """``measures/NAME/measure.json``."""
 
@@ -82,10 +94,23 @@ class MeasureRecord(SealedRecord):
     complete: bool = False
     parts: tuple[str, ...] = ()
     """The sha256 of each part's file; empty until all are written."""
+    phrases: Mapping[_Name, Phrase] = Field(default_factory=dict, exclude_if=lambda phrases: not phrases)
+    """By column."""
+
+    @property
+    def has_vectors(self) -> bool:
+        """Whether the files have a vector for each sample. It is not one of the ``columns``."""
+        return bool(self.declaration and self.declaration.get("vectors"))
+
+    @property
+    def file_schema(self) -> pa.Schema:
+        """That of each part's file."""
+        stored = (field for field in self.arrow_schema if field.name not in self.phrases)
+        return pa.schema([*stored, *[VECTOR] * self.has_vectors], {"run": self.fingerprint})
 
     @property
     def arrow_schema(self) -> pa.Schema:
-        """That of each part's file."""
+        """That of the values."""
         fields = [pa.field("clip_id", pa.string(), nullable=False), *((c.name, _TYPES[c.kind]) for c in self.columns)]
         return pa.schema(fields, {"run": self.fingerprint})
 
@@ -93,6 +118,16 @@ class MeasureRecord(SealedRecord):
     def failure_column(self) -> str | None:
         """Of a measure: the column with the error of each sample that failed."""
         return None if self.declaration is None else f"{self.name}_failure"
+
+    def with_phrases(self, changes: Mapping[str, Phrase | None]) -> "MeasureRecord":
+        """The record with these columns added or replaced; None removes one."""
+        phrases = {name: each for name, each in sorted({**self.phrases, **changes}.items()) if each}
+        columns = [
+            Column(name=name, kind="number", unit="log-odds", meaning=f'how well the picture fits "{each.text}"')
+            for name, each in phrases.items()
+        ]
+        columns += [column for column in self.columns if column.name not in self.phrases]
+        return self.model_copy(update={"phrases": phrases, "columns": tuple(columns)})
 
     def path(self, root: Path, part: int) -> Path:
         """The file of a part."""
@@ -125,10 +160,13 @@ class MeasureRecord(SealedRecord):
     def shortfall(self, base: DatasetRecord) -> str | None:
         """Why the columns cannot be used, and the remedy; None if they can. A table need not have a row for every sample."""
         name, again = f"{MEASURES_FOLDER}/{self.name}", "run the same `faceloom measure` command again"
+        anew = f"{again}, with --replace"
+        if self.has_vectors:
+            again = anew = f"run `faceloom add DATASET {SEARCH}` again"
         if not self.complete:
             return f"{name} is unfinished; {again}"
         if self.declaration is not None and not self.is_of(base):
-            return f"{name} was measured before the dataset was curated again; {again}, with --replace"
+            return f"{name} was measured before the dataset was curated again; {anew}"
         if self.declaration is not None and len(self.parts) < base.manifest.blocks:
             return f"{name} lacks the samples that were added to the dataset since; {again}"
         return None
@@ -151,6 +189,12 @@ def find_measure(root: Path, name: str) -> MeasureRecord | None:
     return record
 
 
+def find_vectors(root: Path) -> MeasureRecord | None:
+    """The record of the vectors; None also for a table or a user's measure that has their name."""
+    record = find_measure(root, SEARCH)
+    return record if record and record.has_vectors else None
+
+
 def read_measures(root: Path, but: str | None = None) -> list[MeasureRecord]:
     """All records, complete or not, by name. Raises :class:`UserError` if one is damaged."""
     names = sorted(file_names(root / MEASURES_FOLDER) - {but})
@@ -169,34 +213,65 @@ def read_values(root: Path, record: MeasureRecord, parts: Sequence[int] | None =
     """
     listed = range(len(record.parts))
     wanted = [part for part in (listed if parts is None else parts) if part in listed]
+    return pa.concat_tables([record.arrow_schema.empty_table(), *read_blocks(root, record, wanted)])
+
+
+def read_blocks(root: Path, record: MeasureRecord, parts: Sequence[int]) -> list[pa.Table]:
+    """:func:`read_part` for each of ``parts``, from the catalogue where it has them."""
     read_each = partial(map_parts, root, partial(read_part, root, record))
-    if len(wanted) > 1 and may_have_catalogue(root):
+    if len(parts) > 1 and may_have_catalogue(root):
         catalogue, extract = _open_catalogue(root, record)
-        tables = list(catalogue.read_blocks(extract, wanted, otherwise=read_each))
-    else:
-        tables = read_each(wanted)
-    return pa.concat_tables([record.arrow_schema.empty_table(), *tables])
+        return list(catalogue.read_blocks(extract, parts, otherwise=read_each))
+    return read_each(parts)
 
 
-def catalogue_measures(root: Path, run: Run) -> None:
+def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
+    """The rows of all files with their ``part``, a volume at a time. Raises like :func:`read_values`."""
+    if may_have_catalogue(root):
+        catalogue, _ = _open_catalogue(root, record)
+        yield from catalogue.read(_extract_vectors(record))
+        return
+    for first in range(0, len(record.parts), VOLUME_BLOCKS):
+        parts = range(len(record.parts))[first : first + VOLUME_BLOCKS]
+        tables = [_read_file(root, record, part) for part in parts]
+        yield pa.concat_tables(tables).append_column("part", [np.repeat(parts, [*map(len, tables)]).astype(np.int32)])
+
+
+def catalogue_measures(root: Path, run: Run, only: MeasureRecord | None = None) -> None:
     """Bring the values of the complete measures into the catalogue, if the dataset has one. The caller holds the lease."""
-    for record in read_measures(root) if may_have_catalogue(root) else ():
-        catalogue, extract = _open_catalogue(root, record)
-        catalogue.update([extract], run)
+    if may_have_catalogue(root):
+        for record in [only] if only else read_measures(root):
+            catalogue, extract = _open_catalogue(root, record)
+            catalogue.update([extract, *[_extract_vectors(record)] * record.has_vectors], run)
+
+
+def _extract_vectors(record: MeasureRecord) -> Extract:
+    """Apart from the values, whose readers would have to fetch a hundred times as much."""
+    name = f"vectors_{record.name}"
+    return Extract(name, 1, lambda folder, part, _: _read_file(folder, record, part), lambda *_: record.parts)
 
 
 def _open_catalogue(root: Path, record: MeasureRecord) -> tuple[Catalogue, Extract]:
     """Without the blocks that were added after the measuring."""
     base = DatasetRecord.load(root)
     measured = base.model_copy(update={"ledger": base.ledger[: len(record.parts)]})
+    asked = fingerprint(**record.model_dump(mode="json", include={"phrases"})) if record.phrases else ""
+    versions = [sha256 + asked for sha256 in record.parts]
     extract = Extract(
-        f"measure_{record.name}", 1, lambda folder, part, _: read_part(folder, record, part), lambda *_: record.parts
+        f"measure_{record.name}", 1, lambda folder, part, _: read_part(folder, record, part), lambda *_: versions
     )
     return Catalogue(root, measured), extract
 
 
 def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:
     """The rows of one part. Raises :class:`UserError` if its file is missing, damaged, or of another run."""
+    table = _read_file(root, record, part)
+    for name, phrase in record.phrases.items():
+        table = table.append_column(name, score_vectors(table[VECTOR.name], np.array(phrase.direction)))
+    return table.select(record.arrow_schema.names)
+
+
+def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
     path = record.path(root, part)
     try:
         data = read_bytes(path)
@@ -204,7 +279,7 @@ def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:
             raise ValueError(f"its sha256 differs from the one in {RECORD_NAME}")
         with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
-        if not table.schema.equals(record.arrow_schema) or table.schema.metadata != record.arrow_schema.metadata:
+        if not table.schema.equals(schema := record.file_schema) or table.schema.metadata != schema.metadata:
             raise ValueError(f"it was not made as {RECORD_NAME} says")
     except (pa.ArrowException, OSError, ValueError) as error:
         raise UserError(f"{path} cannot be read ({error}); {_start_over(path.parent)}") from None
@@ -213,7 +288,7 @@ def read_part(root: Path, record: MeasureRecord, part: int) -> pa.Table:
 
 def write_part(root: Path, record: MeasureRecord, part: int, rows: pa.Table) -> None:
     """Write the rows of one part, whole or not at all. Equal rows give equal bytes."""
-    write_table(record.path(root, part), pa.table(rows.combine_chunks().columns, record.arrow_schema))
+    write_table(record.path(root, part), pa.table(rows.combine_chunks().columns, record.file_schema))
 
 
 def begin(root: Path, record: MeasureRecord, *, keep: bool) -> None:
@@ -323,7 +398,8 @@ def _part_names(folder: Path) -> list[str]:
 
 
 def _start_over(folder: Path) -> str:
-    return f"run `faceloom verify {folder.parent.parent} --forget {MEASURES_FOLDER}/{folder.name}`, and measure again"
+    again = "add it again" if folder.name == SEARCH else "measure again"
+    return f"run `faceloom verify {folder.parent.parent} --forget {MEASURES_FOLDER}/{folder.name}`, and {again}"
 
 
 def _sha256(data: bytes) -> str:

@@ -32,7 +32,9 @@ def build(run, tmp_path, monkeypatch):
 def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
     code, told, _ = build(*more)
     names = [
-        step.value for step in Step if step not in {Step.TRANSCRIPTS, Step.CATALOGUE, Step.STILLS, Step.CUTS, *hidden}
+        step.value
+        for step in Step
+        if step not in {Step.TRANSCRIPTS, Step.SEARCH, Step.CATALOGUE, Step.STILLS, Step.CUTS, *hidden}
     ]
     expected = [f"step {place} of {len(names)}: {name}" for place, name in enumerate(names, 1)]
     assert (code, re.findall(r"^step .*", told, re.MULTILINE)) == (0, expected)

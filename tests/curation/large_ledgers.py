@@ -1,6 +1,6 @@
 """Ledgers of made-up statistics, as large as wanted, decided as a run decides."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import pairwise
 from pathlib import Path
 
@@ -272,3 +272,16 @@ def add_relations(root: Path) -> None:
             rows = rows.filter(pc.and_(pc.equal(rows["outcome"], "kept"), pc.equal(rows["clip_id"], track_of(rows))))
             groups = rows["clip_id"].take(pc.index_in(rows["source_key"], rows["source_key"].combine_chunks()))
             writer.write_table(pa.table([rows["clip_id"], pa.nulls(len(rows), pa.string()), groups], relations.SCHEMA))
+
+
+def add_vectors(root: Path, make: Callable[[list[str]], list[bytes | None]], model: str, hashes: list[str]) -> None:
+    """Store what ``faceloom add … search`` would. ``make`` gives the packed vectors of some clip ids."""
+    base = DatasetRecord.load(root)
+    declaration = {"vectors": True, "settings": {"model": model}, "weights": hashes}
+    columns = (Column(name="search_failure", kind="text"),)
+    record = MeasureRecord(name="search", columns=columns, base=base.checksum, declaration=declaration)
+    for part in range(base.manifest.blocks):
+        rows = pq.ParquetFile(ledger_path(root, part)).read(["clip_id", "outcome"])
+        ids = rows.filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+        write_part(root, record, part, pa.table([ids, [None] * len(ids), make(ids)], record.file_schema))
+    record.seal(root, base)

@@ -1,7 +1,8 @@
 """The real commands on a folder of tiny videos, with workers in this process that remember their results.
 
 Every take shows the same man. Stand-ins give each take its own signature, and some
-another person's embedding. A take's number is a grey patch in its frames, whatever the product believes.
+another person's embedding. For search, each take has an axis, and a phrase is its number.
+A take's number is a grey patch in its frames, whatever the product believes.
 """
 
 import io
@@ -24,6 +25,9 @@ from faceloom import cli
 from faceloom.building import _audit_page
 from faceloom.curation import run as curating
 from faceloom.curation._lengths import LengthReader
+from faceloom.curation.adding._columns.run import MeasureRunner, _Measurer
+from faceloom.curation.adding._columns.stored_window import stored_samples
+from faceloom.curation.adding._search import embedding
 from faceloom.curation.demo_man import CLOSE_UP, man
 from faceloom.curation.exports.cutting import ClipCutter
 from faceloom.curation.exports.run import ExportRunner
@@ -70,8 +74,17 @@ def film(*takes):
 def recognise(video):
     with av.open(io.BytesIO(video)) as container:
         frames = list(container.decode(video=0))
-    middle = frames[len(frames) // 2].to_ndarray(format="rgb24", width=144, height=96)
-    return round((np.median(middle[44:52, 2:8]) - 40) / 20)
+    return _read_patch(frames[len(frames) // 2].to_ndarray(format="rgb24", width=144, height=96))
+
+
+def _read_patch(picture):
+    return round((np.median(picture[44:52, 2:8]) - 40) / 20)
+
+
+def find_vectors(folder):
+    """The take of each vector in any table."""
+    columns = (table["vector"] for table in _read_tables(folder) if "vector" in table.column_names)
+    return {each[4:].index(127) for column in columns for each in column.to_pylist()}
 
 
 def read_texts(folder):
@@ -134,6 +147,26 @@ def work_here(patch):
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
+    measure_here(patch)
+    axes = np.eye(len(TAKES))
+    tower = SimpleNamespace(tokens=lambda frame: _read_patch(frame[::5, ::5]), pooled=axes.__getitem__)
+    patch.setattr(embedding.Search, "fetch", lambda _: None)
+    patch.setattr(embedding.Search, "load", lambda *_: tower)
+    patch.setattr(
+        embedding, "_load_text_tower", lambda *_: lambda text: np.array([str(n) in text for n in TAKES]) * 1.0
+    )
+
+
+def measure_here(patch):
+    patch.setattr("faceloom.curation.adding._columns.api.connect", lambda _: {"CPU": 2.0})
+    patch.setattr(MeasureRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _measure(runner)))
+
+
+def _measure(runner):
+    plan = runner._plan
+    worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20)
+    for part, samples in stored_samples(plan.dataset, plan.base, plan.left):
+        runner.write(part, [worker.measure(each)[0] for each in samples], [])
 
 
 def _curate(runner):
@@ -282,6 +315,14 @@ class Studio:
             self.takes("*", dataset),
         )
         return sorted((takes[row.pop("clip_id")], *row.values()) for row in rows.to_pylist())
+
+    def check_search(self, wanted, dataset=None):
+        """Of all that training gets, the search and the column ``search_it`` find just the take ``wanted``."""
+        trained, takes = self.trained("search_it", dataset=dataset), self.takes("*", dataset)
+        rows = faceloom.open(dataset or self.dataset).search(str(wanted)).to_pylist()
+        expected = [(take, take == wanted) for take, *_ in trained]
+        assert [(take, round(value)) for take, _, value in trained] == expected
+        assert sorted((takes[row["clip_id"]], round(row["match"])) for row in rows) == expected
 
     def stored(self):
         """The takes in all tars, and anywhere in the export."""

@@ -34,6 +34,7 @@ from tests.histories.studio import (
     TAKES,
     Studio,
     find_embedded,
+    find_vectors,
     read_texts,
     recognise,
     takes_below,
@@ -84,6 +85,8 @@ class Model:
     """The last split: for training, and held out."""
     made: list[str] = field(default_factory=list)
     """The folders with what was made from the dataset."""
+    sought: int | None = None
+    """The take that the kept phrase means."""
 
     def list_labels(self):
         labels = {take: (each.text, each.licence) for each in self.videos if each.listed for take in each.takes}
@@ -171,6 +174,7 @@ class History(RuleBasedStateMachine):
             self.cut: present,
             self.choose_person: whole,
             self.cut_stills: whole,
+            self.add_search: videos,
             self.build_anew: whole,
             self.repack: self.model.list_samples() and videos,
             self.hold_out: len({each[0] in OF_STRANGER for each in self.model.list_samples()}) > 1 and videos,
@@ -271,6 +275,15 @@ class History(RuleBasedStateMachine):
         self.build(stills=(wanted := self.random.choice([0, 1])))
         assert self.model.dropped or bool(self.studio.stills()) == bool(wanted)
 
+    def add_search(self, video):
+        self.model.sought = video.takes[0]
+        self.carry_out(lambda: self.succeed("add", "search", "--phrase", f"it={self.model.sought}"))
+
+    def check_samples(self, dataset=None):
+        assert self.studio.trained("licence", dataset=dataset) == self.model.list_samples()
+        if self.model.sought is not None:
+            self.studio.check_search(self.model.sought, dataset)
+
     def build_anew(self, _):
         old, self.studio.out = self.studio.out, self.base / f"out{len(self.told)}"
         self.edits, self.backup, self.model.made = "", None, []
@@ -280,7 +293,7 @@ class History(RuleBasedStateMachine):
 
     def repack(self, _):
         self.succeed("shards repack", "--scope", "training", "--out", out := self.make_room())
-        assert self.studio.trained("licence", dataset=out) == self.model.list_samples()
+        self.check_samples(out)
 
     def hold_out(self, _):
         self.succeed("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", out := self.make_room())
@@ -297,7 +310,7 @@ class History(RuleBasedStateMachine):
 
     def cut_again(self, _):
         self.studio.build(out=(out := self.make_room()), reuse=self.studio.out)
-        assert self.studio.trained("licence", dataset=out / "dataset") == self.model.list_samples()
+        self.check_samples(out / "dataset")
 
     def take_down(self, video):
         self.erase([video], "--source", self.find_key(video))
@@ -321,6 +334,7 @@ class History(RuleBasedStateMachine):
         names = "|".join(name for each in videos for name in each.names)
         for folder, takes in before.items():
             assert takes <= takes_below(folder) <= {*TAKES} - self.model.erased
+            assert self.model.sought is None or not find_vectors(folder) & self.model.erased
             assert not re.search(rf"(?<![\w~])({names})\.mp4", read_texts(folder)), folder
 
     def bring_back(self, takes):
@@ -443,7 +457,7 @@ class History(RuleBasedStateMachine):
                 command()
         except Stopped:
             command()
-        assert self.studio.trained("licence") == self.model.list_samples()
+        self.check_samples()
         self.check_export()
         assert self.studio.stills() <= self.model.list_labels().keys()
         assert not (self.model.erased and self.model.erased & self.studio.stored())

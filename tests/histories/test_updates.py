@@ -1,6 +1,7 @@
 """Updates that the random histories do not draw."""
 
 from faceloom.shards._format.decisions import Decision, Place, append_decisions
+from tests.histories.studio import find_vectors
 
 
 def test_a_rescued_clip_gets_the_caption_of_its_file(studio):
@@ -19,3 +20,23 @@ def test_the_summary_counts_no_replaced_sample(studio, capsys):
         studio.put(1, take)
         studio.build(quiet=take == 1)
     assert "captions: from text files for 1 of 1 sample" in capsys.readouterr().err
+
+
+def test_the_vectors_follow_growth_repair_repack_reuse_and_a_takedown(studio, tmp_path, monkeypatch):
+    monkeypatch.setattr("faceloom.shards._format.catalogue.LEAST_BLOCKS", 1)
+    studio.put(1, 1)
+    studio.build()
+    assert studio.run("add", "search", "--phrase", "it=2")[0] == 0
+    studio.put(2, 2)
+    (studio.dataset / "shards/part-00000.base.tar").unlink()
+    studio.build()
+    assert studio.run("shards repack", "--out", tmp_path / "packed")[0] == 0
+    studio.build(out=tmp_path / "again", reuse=studio.out)
+    datasets = studio.dataset, tmp_path / "packed", tmp_path / "again/dataset"
+    assert [*map(find_vectors, (*datasets, studio.dataset / "catalogue"))] == [{1, 2}] * 4
+    studio.check_search(2)
+    assert studio.run("takedown", "--source", "1.mp4", "--everywhere")[0] == 0
+    assert find_vectors(tmp_path) == {2}
+    for dataset in datasets:
+        studio.check_search(2, dataset)
+        assert studio.run("verify", dataset=dataset)[0] == 0

@@ -73,7 +73,8 @@ def carry_out(
             if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
                 say(f"note: {note}")
         if plan_only:
-            say(f"{name}: would add {', '.join(column.name for column in plan.record.columns)}")
+            added = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
+            say(f"{name}: would add {', '.join(added)}")
             say(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {workers}")
             continue
         with (

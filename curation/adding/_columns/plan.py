@@ -1,7 +1,8 @@
 """Plans the measuring of a finished dataset: what will be recorded, and which parts are left."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from dataclasses import replace as with_fields
 from pathlib import Path
 from typing import Any
 
@@ -30,12 +31,13 @@ from faceloom.shards._format.measures import (
     Bound,
     Column,
     MeasureRecord,
+    Phrase,
+    _start_over,
     find_measure,
-    read_part,
-    read_values,
+    read_blocks,
 )
 from faceloom.shards._format.receipts import COLUMNS, kept_out, refuse_put_back
-from faceloom.shards._format.storage import file_names, map_parts
+from faceloom.shards._format.storage import file_names
 from faceloom.shards.dataset import DatasetRecord
 
 _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s", "storage")
@@ -54,6 +56,11 @@ class MeasurePlan:
     replace: bool
     record: MeasureRecord
     left: tuple[int, ...]
+    changed_phrases: Mapping[str, Phrase | None] = field(default_factory=dict)
+
+    def with_phrases(self, changes: Mapping[str, Phrase | None]) -> "MeasurePlan":
+        """The plan that also changes these columns; see :meth:`MeasureRecord.with_phrases`."""
+        return with_fields(self, record=self.record.with_phrases(changes), changed_phrases=changes)
 
     @property
     def samples(self) -> int:
@@ -85,14 +92,20 @@ def prepare(
     replace: bool = False,
 ) -> list[MeasurePlan]:
     """A plan for each measure, with the settings of ``--config`` and ``--set``. Raises like :func:`plan_measure`."""
+    config = load_settings(dataset, source, overrides, "measure")
+    return plan_measures(dataset, measuring_config(config, measures), replace=replace)
+
+
+def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], command: str) -> CurationConfig:
+    """Read ``--config`` and ``--set``. Raises :class:`UserError` for a setting that measuring would ignore."""
     begun = _read_weights(DatasetRecord.load_complete(dataset).config)
     config = _keep_weights(load(CurationConfig, source, overrides), begun)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
-                f"--set {override} has no effect on `faceloom measure`, which reads: {', '.join(_SETTINGS)}"
+                f"--set {override} has no effect on `faceloom {command}`, which reads: {', '.join(_SETTINGS)}"
             )
-    return plan_measures(dataset, measuring_config(config, measures), replace=replace)
+    return config
 
 
 def measuring_config(config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()) -> CurationConfig:
@@ -132,24 +145,28 @@ def plan_measure(dataset: Path, config: CurationConfig, own: Own, *, replace: bo
     before, parts = find_measure(dataset, record.name), range(base.manifest.blocks)
     there = file_names(dataset / MEASURES_FOLDER / record.name)
     done = set() if before is None else {part for part in parts if record.path(dataset, part).name in there}
+    if before is not None and record.has_vectors and before.fingerprint == record.fingerprint:
+        record = record.with_phrases(before.phrases)
+        done = done if before.is_of(base) else set()
     if before is not None and done:
         change = _change(before, record, base)
         if replace and (change or before.complete):
             done = set()
         elif change:
-            raise UserError(f"{dataset} has {change}; to measure all samples again, add --replace")
-        _check_parts(dataset, before, sorted(done))
+            how = _start_over(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
+            raise UserError(f"{dataset} has {change}; to measure all samples again, {how}")
+        done = _find_whole_parts(dataset, base, before, sorted(done))
     return MeasurePlan(dataset, base, config, own, replace, record, tuple(part for part in parts if part not in done))
 
 
-def _check_parts(dataset: Path, record: MeasureRecord, parts: Sequence[int]) -> None:
-    """Raise :class:`UserError` unless the values of ``parts`` can be read."""
-    starts = range(0, len(parts), VOLUME_BLOCKS)
+def _find_whole_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
+    """Those of ``parts`` to which no repair has added samples. Raises :class:`UserError` unless all can be read."""
+    starts, whole = range(0, len(parts), VOLUME_BLOCKS), set[int]()
     for start in counting(starts, len(starts), "volume"):
         some = parts[start : start + VOLUME_BLOCKS]
-        read_values(dataset, record, some)
-        unlisted = [part for part in some if part >= len(record.parts)]
-        map_parts(dataset, lambda part: read_part(dataset, record, part), unlisted)
+        tables = zip(some, read_blocks(dataset, record, some), strict=True)
+        whole.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
+    return whole
 
 
 def _record(own: Own, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:

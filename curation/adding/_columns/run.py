@@ -18,11 +18,19 @@ from faceloom.curation.workers import start_worker
 from faceloom.errors import UserError
 from faceloom.runtime._gpus import gpu_actor
 from faceloom.runtime._runner import Runner, unwritable
+from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
-from faceloom.shards._format.measures import MeasureRecord, begin, find_measure, measure_lease, write_part
+from faceloom.shards._format.measures import (
+    MeasureRecord,
+    begin,
+    catalogue_measures,
+    find_measure,
+    measure_lease,
+    write_part,
+)
 from faceloom.shards.index import DamageError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
@@ -37,10 +45,10 @@ _REMEDIES = {
 
 @dataclass(frozen=True)
 class _Values:
-    """The statistics and texts of a sample by column, unless it failed."""
+    """The statistics, texts or vector of a sample by column, unless it failed."""
 
     clip_id: str
-    statistics: Mapping[str, float | str] = field(default_factory=dict)
+    statistics: Mapping[str, float | str | bytes] = field(default_factory=dict)
     failure: Failure | None = None
     worn: bool = False
 
@@ -55,7 +63,8 @@ class _Measurer:
     def measure(self, sample: StoredSample) -> tuple[_Values, None]:
         try:
             with attempts(self._storage):
-                statistics, texts = self._measure.results(StoredWindow(self._root, sample))
+                window, measure = StoredWindow(self._root, sample), self._measure.measure
+                statistics, texts = (measure(window), {}) if measure._gives_vector else self._measure.results(window)
         except Exception as error:
             # Without the path of the dataset, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
@@ -90,7 +99,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         plan, root = self._plan, self._plan.dataset
         with self._watch:
             # Between plan and lease, there may have been a takedown or another run.
-            now = plan_measure(root, plan.config, plan.own, replace=plan.replace)
+            now = plan_measure(root, plan.config, plan.own, replace=plan.replace).with_phrases(plan.changed_phrases)
             if (now.record, now.left) != (plan.record, plan.left):
                 raise UserError(f"{root} has changed since this run was planned; run the same command again")
             before, left = find_measure(root, plan.record.name), set(plan.left)
@@ -102,7 +111,10 @@ class MeasureRunner(Runner[StoredSample, _Values]):
                     raise unwritable(root, error) from None
                 self._engine().run()
             self._watch.check()
-            return plan.record.seal(root, plan.base, known)
+            record = plan.record.seal(root, plan.base, known)
+            if record.has_vectors:
+                catalogue_measures(root, map_tasks, record)
+            return record
 
     def identity(self, sample: StoredSample) -> str:
         """The sample's clip id."""
@@ -116,7 +128,7 @@ class MeasureRunner(Runner[StoredSample, _Values]):
         rows = [
             {"clip_id": one.clip_id, **one.statistics, record.failure_column: _told(one.failure)} for one in results
         ]
-        write_part(self._plan.dataset, record, part, pa.Table.from_pylist(rows, record.arrow_schema))
+        write_part(self._plan.dataset, record, part, pa.Table.from_pylist(rows, record.file_schema))
 
     def _engine(self) -> Engine[StoredSample, _Values]:
         plan, pool = self._plan, face_pool(self._plan.config)

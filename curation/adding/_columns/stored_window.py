@@ -21,6 +21,7 @@ from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import _TOKENS_FROM, BASE_LAYER, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.video import _decode_some
 from faceloom.storage import transfers
 
 _TOKENS = "face_tokens.npy"
@@ -99,6 +100,11 @@ class StoredWindow(Window):
         if layer == BASE_LAYER and _TOKENS_FROM in self._meta and not self._borrows:
             return None
         return np.array(self._read(entry, layer))
+
+    def decode_middle(self) -> np.ndarray:
+        """The middle frame without the black sides: uint8 RGB ``[480, W, 3]``."""
+        at, (left, right) = self.length // 2, self._meta["valid_x0x1"]
+        return _decode_some(self._video, [at])[at][:, left:right]
 
     def _audio_start_s(self) -> float:
         return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)

@@ -47,12 +47,13 @@ class Declaration(BaseModel):
     thresholds: dict[_Key, dict[str, str | bool | float]]
     """Kind and bounds of each setting that a limit reads, as :func:`faceloom.config.kind_of` gives them."""
     text_columns: dict[_Name, str] = Field(default_factory=dict, exclude_if=lambda columns: not columns)
+    vectors: bool = Field(False, exclude_if=lambda vectors: not vectors)
 
     @model_validator(mode="after")
     def _limits_fit(self) -> Self:
         if both := sorted(self.statistics.keys() & self.text_columns.keys()):
             raise ValueError(f"{both[0]} is both a statistic and a text column; rename one of them")
-        if not self.statistics and not self.text_columns:
+        if not (self.statistics or self.text_columns or self.vectors):
             raise ValueError('it has no statistics; declare them as: statistics = {"name": ("unit", "meaning")}')
         rules = [limit.rule for limit in self.limits]
         for limit in self.limits:
@@ -216,6 +217,7 @@ class Own:
                 weights=tuple(measure.weight_hashes()),
                 statistics=measure.statistics,
                 text_columns=measure.text_columns,
+                vectors=measure._gives_vector,
                 limits=tuple(measure.limits),
                 thresholds={limit.setting: _threshold(measure, limit.setting) for limit in measure.limits},
             )

@@ -134,14 +134,16 @@ def _decide(dataset: Path, rows: list[Row], revision: _Revision | None, request:
 
 
 def _describe_lacking(dataset: Path, request: Request) -> list[str]:
-    """What other commands have added stays with the old ids. Only the build's transcripts follow by themselves."""
+    """What other commands have added stays with the old ids. Only transcripts and vectors follow by themselves."""
     measures = read_measures(dataset, but=TRANSCRIPT if LateTranscripts.split_off(request)[1] else None)
     again, of_table = (
         "run the same `{}` command again".format,
         "add their rows, and run `faceloom measure --table` again",
     )
     added = {
-        f"the measure {each.name}": again("faceloom measure") if each.declaration else of_table for each in measures
+        f"the measure {each.name}": again("faceloom measure") if each.declaration else of_table
+        for each in measures
+        if not each.has_vectors
     }
     added |= {f"the layer {name}": again(layer_command(dataset, name)) for name in layer_names(dataset)}
     return [f"note: the clips around your cuts have new ids, and lack {name}; {how}" for name, how in added.items()]

@@ -1,0 +1,42 @@
+"""How a vector of length 1 is stored: a little-endian float32 step, then an int8 for each dimension, to multiply by it."""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+
+VECTOR = pa.field("vector", pa.large_binary())
+_STEP_BYTES = 4
+
+
+def pack_vector(vector: np.ndarray) -> bytes:
+    """Store the direction of ``vector[W]``. Raises ``ValueError`` if it has none."""
+    if not 0 < (largest := np.abs(vector).max()) < np.inf:
+        raise ValueError("the vector is zero or not finite")
+    levels = np.rint(vector / largest * 127)
+    return np.array(1 / np.linalg.norm(levels), "<f4").tobytes() + bytes(levels.astype(np.int8))
+
+
+def unpack_vector(packed: bytes) -> np.ndarray:
+    """float32 ``[W]``, of length 1."""
+    return np.asarray(np.frombuffer(packed, "<f4", 1) * np.frombuffer(packed, np.int8, offset=_STEP_BYTES))
+
+
+def score_vectors(vectors: pa.ChunkedArray, direction: np.ndarray) -> pa.Array:
+    """The float64 dot product of each packed vector with ``direction[W]``, or null.
+
+    Raises :class:`UserError` if one has another width.
+    """
+    layout = np.dtype([("step", "<f4"), ("levels", np.int8, len(direction))])
+    if not pc.all(pc.equal(pc.binary_length(vectors), layout.itemsize), min_count=0).as_py():
+        raise UserError(f"the stored vectors do not have the {len(direction)} dimensions of their model")
+    found = [np.empty(0)]
+    for chunk in filter(len, (each.drop_null() for each in vectors.chunks)):
+        _, offsets, data = chunk.buffers()
+        rows = np.frombuffer(data, layout, len(chunk), np.frombuffer(offsets, np.int64, chunk.offset + 1)[-1])
+        # Unlike BLAS, this needs no copy in floats, and no score depends on the rows beside it.
+        found.append(np.einsum("nw,w->n", rows["levels"], direction.astype(np.float32)) * rows["step"])
+    scores, known = np.zeros(len(vectors)), np.asarray(vectors.is_valid(), bool)
+    scores[known] = np.concatenate(found)
+    return pa.array(scores, mask=~known)
