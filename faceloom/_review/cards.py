@@ -7,7 +7,9 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
+from faceloom._opening.searching import SCORE
 from faceloom._review.actions import MOST_AT_ONCE
+from faceloom._review.columns import MOST_CONDITIONS
 from faceloom._review.listing import Query, column_of
 from faceloom._review.state import DROPPED, KEPT, LEFT_OUT, NEW, STATUSES, State
 from faceloom.curation._time.words import clock, label, reason
@@ -34,6 +36,7 @@ def summary(state: State) -> Card:
         "counts": dict(zip(STATUSES, counts.tolist(), strict=True)),
         "stills": Counter(still["status"] for still in state.stills.kept) if state.stills.wanted else None,
         "most_at_once": MOST_AT_ONCE,
+        "most_conditions": MOST_CONDITIONS,
         "export": record and {"trainer": record.trainer, "behind": behind, "complete": record.complete},
     }
 
@@ -66,7 +69,11 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
     samples = state.clips.samples.take(rows)
     lanes = state.people.find_lanes(samples["track"]).tolist()
     found = [_clip(state, *each) for each in zip(rows.tolist(), samples.to_pylist(), lanes, strict=True)]
-    asked = [query.column if query.value else "", query.sort]
+    if query.is_search:
+        scores = state.columns.matches.score(query.search, query.like).take(rows)
+        for card, score in zip(found, scores.to_pylist(), strict=True):
+            card["values"].append([SCORE, score])
+    asked = [*(each.column for each in query.list_conditions()), "" if query.is_search else query.sort]
     for name in dict.fromkeys(name for name in asked if name not in ("", "doubt", "time", "caption")):
         for card, value in zip(found, column_of(state, name).take(rows).to_pylist(), strict=True):
             card["values"].append([name, value if not isinstance(value, float) or np.isfinite(value) else None])

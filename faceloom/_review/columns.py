@@ -9,13 +9,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._review.clips import Clips
+from faceloom._review.matches import Matches
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.nulls import null_where
 from faceloom.shards._selecting.sample_view import visible_columns
 
-_REMEMBERED = 8
+MOST_CONDITIONS = 8
+_REMEMBERED = MOST_CONDITIONS + 2  # also the one that is being written, and the order
 _USUAL = {
     "face_height_px": "face height (px)",
     "face_crop_share": "face size in the clip (0 to 1)",
@@ -35,6 +37,7 @@ class Columns:
     def __init__(self, dataset: Path, clips: Clips) -> None:
         self._dataset, self._clips = dataset, clips
         self._read: dict[str, pa.Array] = {}
+        self.matches = Matches(dataset, clips)
 
     @cached_property
     def kinds(self) -> dict[str, str]:
@@ -69,6 +72,7 @@ class Columns:
             if len(self._read) == _REMEMBERED:
                 del self._read[next(iter(self._read))]
             (self._read[name],) = self._clips.aligned(pa.table({"clip_id": rows["clip_id"], "value": values}))
+        self._read[name] = self._read.pop(name)  # the last to be forgotten
         return self._read[name]
 
     def of_clip(self, row: int) -> dict[str, Any]:

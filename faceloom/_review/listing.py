@@ -1,13 +1,14 @@
 """Filters and sorts clips, stills, people and rejected stretches."""
 
 from collections.abc import Callable
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
+from faceloom._review.columns import MOST_CONDITIONS
 from faceloom._review.flags import Flags, flags
 from faceloom._review.state import DROPPED, LEFT_OUT, STATUSES, State
 from faceloom.building._overview.ranking import sort_rows
@@ -15,6 +16,15 @@ from faceloom.errors import UserError
 from faceloom.shards._format.places import Rows
 
 _COMPARISONS = {">=": pc.greater_equal, "<=": pc.less_equal, "=": pc.equal, "!=": pc.not_equal}
+_Comparison = Literal[">=", "<=", "=", "!=", "has"]
+
+
+class Condition(NamedTuple):
+    """On the value that a clip has in a column."""
+
+    column: str
+    comparison: _Comparison
+    value: str
 
 
 class Query(BaseModel):
@@ -23,6 +33,7 @@ class Query(BaseModel):
     ``status`` is one of ``STATUSES``, or ``all``; without it, samples that are left out and people without any are hidden.
     Only photos and frames are ``rejected``. ``sort`` is ``doubt``, ``time`` or a column.
     A ``doubtful`` person may be the same as another one, and such a clip may show somebody who was taken down.
+    A phrase to ``search`` for, or the id of a clip to look ``like``, takes the place of ``sort``.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -34,10 +45,24 @@ class Query(BaseModel):
     text: str = ""
     rule: str = ""
     column: str = ""
-    comparison: Literal[">=", "<=", "=", "!=", "has"] = ">="
+    comparison: _Comparison = ">="
     value: str = ""
     sort: str = "doubt"
     reverse: bool = False
+    conditions: tuple[Condition, ...] = Field((), max_length=MOST_CONDITIONS)
+    search: str = Field("", max_length=1000)
+    like: str = Field("", max_length=64)
+    by_source: bool = True
+
+    @property
+    def is_search(self) -> bool:
+        """Whether clips are sorted by how well they match."""
+        return self.view == "clips" and bool(self.search or self.like)
+
+    def list_conditions(self) -> list[Condition]:
+        """The earlier ``conditions``, and the one in the form if it is whole."""
+        last = Condition(self.column, self.comparison, self.value)
+        return [*self.conditions, *[last] * bool(self.column and self.value)]
 
 
 def rows_for(state: State, query: Query) -> Rows:
@@ -68,22 +93,38 @@ def column_of(state: State, name: str) -> pa.Array:
     return state.captions() if name == "caption" else state.columns.values(name)
 
 
-def _clips(state: State, query: Query) -> Rows:
+def count_filters(state: State, query: Query) -> dict[str, int]:
+    """The clips with the ``status``, and how many of them each other filter lets through by itself."""
+    passing = _filter_clips(state, query)
+    return {name: int(np.count_nonzero(each & passing["status"])) for name, each in passing.items()}
+
+
+def _filter_clips(state: State, query: Query) -> dict[str, Flags]:
+    """Which clips pass each filter that is set, by its field. Conditions go by their position."""
     samples, people = state.clips.samples, state.people
     shown = state.status != LEFT_OUT if not query.status else np.ones(len(samples), bool)
     if query.status in STATUSES:
         shown &= state.status == STATUSES.index(query.status)
     if query.status == "doubtful":
         shown &= np.isin(np.arange(len(samples)), list(state.verdicts.withheld))
+    passing = {"status": shown}
     if query.person:
-        shown &= flags(people.by_clip(pa.array(_named(state, query.person))))
+        passing["person"] = flags(people.by_clip(pa.array(_named(state, query.person))))
     if query.source:
-        shown &= _has(samples["source_key"], query.source)
+        passing["source"] = _has(samples["source_key"], query.source)
     if query.text:
         found = _has(state.captions(), query.text) | _has(state.clips.texts.read_all()["words"], query.text)
-        shown &= found | flags(pc.equal(samples["clip_id"], query.text.strip()))
-    if query.column and query.value:
-        shown &= _meets(column_of(state, query.column), query)
+        passing["text"] = found | flags(pc.equal(samples["clip_id"], query.text.strip()))
+    conditions = enumerate(query.list_conditions())
+    return passing | {str(at): _meets(column_of(state, each.column), each) for at, each in conditions}
+
+
+def _clips(state: State, query: Query) -> Rows:
+    samples, matches = state.clips.samples, state.columns.matches
+    shown = np.logical_and.reduce(list(_filter_clips(state, query).values()))
+    if query.is_search:
+        scores = matches.score(query.search, query.like)
+        return matches.rank(scores, shown, by_source=query.by_source, reverse=query.reverse)
     if query.sort == "doubt" and not query.reverse:
         return state.clips.order.compress(shown[state.clips.order])
     if query.sort in ("doubt", "time"):
@@ -136,15 +177,16 @@ def _named(state: State, text: str) -> Flags:
     return exact if exact.any() else _has(names, text)
 
 
-def _meets(values: pa.Array, query: Query) -> Flags:
-    if query.comparison == "has":
-        return _has(values.cast(pa.large_string()), query.value)
+def _meets(values: pa.Array, condition: Condition) -> Flags:
+    column, comparison, value = condition
+    if comparison == "has":
+        return _has(values.cast(pa.large_string()), value)
     if not pa.types.is_floating(values.type):
-        return flags(_COMPARISONS[query.comparison](values, query.value))
+        return flags(_COMPARISONS[comparison](values, value))
     try:
-        return flags(_COMPARISONS[query.comparison](values, float(query.value)))
+        return flags(_COMPARISONS[comparison](values, float(value)))
     except ValueError:
-        raise UserError(f"{query.column} holds numbers, and {query.value!r} is none; write it like 0.5") from None
+        raise UserError(f"{column} holds numbers, and {value!r} is none; write it like 0.5") from None
 
 
 def _ordered(rows: pa.Table, key: pa.Array | None, shown: Flags, query: Query) -> Rows:

@@ -11,11 +11,12 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 from pydantic import BaseModel, Field, ValidationError
 
+from faceloom._opening.searching import find_direction
 from faceloom._review import cards
 from faceloom._review.actions import Conflict, Wish, decide
 from faceloom._review.batches import Batch, decide_many, preview
 from faceloom._review.cut_routes import CUT_PATH, answer_editor
-from faceloom._review.listing import Query, position_of, rows_for
+from faceloom._review.listing import Query, count_filters, position_of, rows_for
 from faceloom._review.media import Item, Media
 from faceloom._review.state import State
 from faceloom.errors import UserError
@@ -67,6 +68,7 @@ class Routes:
         self._media.start()
         # One thread has the state, so decisions are made one after the other, and videos play meanwhile.
         self._thread = ThreadPoolExecutor(1, "review")
+        self._embedding = asyncio.Lock()
         self._listings: dict[tuple[object, ...], Rows] = {}
         self._update: asyncio.subprocess.Process | None = None
         self._updating = asyncio.Lock()
@@ -87,6 +89,7 @@ class Routes:
             web.post(f"{base}/batch", self._decide_many),
             web.post(f"{base}/batch/preview", self._preview),
             web.post(f"{base}/cards", self._cards),
+            web.post(f"{base}/counts", self._counts),
             web.post(f"{base}/decisions", self._decide),
             web.post(f"{base}/export", self._export),
         ]
@@ -163,6 +166,10 @@ class Routes:
 
     async def _cards(self, request: web.Request) -> web.Response:
         asked = _Range.model_validate_json(await request.read())
+        if asked.query.search and (asked.listing, asked.query, self._state.edition) not in self._listings:
+            # The model may take long to load, and no decision should wait for that. The result is remembered.
+            async with self._embedding:
+                await asyncio.to_thread(find_direction, self._state.dataset, asked.query.search, None)
 
         def answer(state: State) -> dict[str, Any]:
             query, listings = asked.query, self._listings
@@ -172,13 +179,18 @@ class Routes:
             while len(listings) > _MOST_LISTINGS or sum(map(len, listings.values())) > _MOST_LISTED_ROWS:
                 del listings[next(iter(listings))]
             found = position_of(state, query, rows, asked.find) if asked.find else None
-            return {
-                "total": len(rows),
-                "found": found,
-                "cards": cards.cards(state, query, rows[asked.start :][: asked.count]),
-            }
+            shown = cards.cards(state, query, rows[asked.start :][: asked.count])
+            if query.is_search and query.by_source:
+                groups = state.columns.matches.find_groups(rows, range(asked.start, asked.start + len(shown)))
+                for at, (card, (start, stop)) in enumerate(zip(shown, groups, strict=True), asked.start):
+                    card["group"] = {"before": at - start, "size": stop - start}
+            return {"total": len(rows), "found": found, "cards": shown}
 
         return web.json_response(await self._with_state(answer))
+
+    async def _counts(self, request: web.Request) -> web.Response:
+        query = Query.model_validate_json(await request.read())
+        return web.json_response(await self._with_state(lambda state: count_filters(state, query)))
 
     async def _decide(self, request: web.Request) -> web.Response:
         wish = Wish.model_validate_json(await request.read())

@@ -34,7 +34,8 @@ const clipsView = {
   statuses: { "": "for training, or dropped", new: "not reviewed", kept: "kept", dropped: "dropped", doubtful: "doubtful after a takedown", "left out": "left out", all: "all" },
   keys: [["K", "keep or restore the clip, and go on"], ["D", "drop the clip, and go on"], ["S", "drop or restore the shot"],
     ["P", "drop or restore the person"], ["X", "this face is somebody else"], ["E", "edit the caption; Enter saves, Shift+Enter breaks the line"],
-    ["O", "keep only this person: drop everybody else"], ...KEYS_OF_MANY, ["C, B", "move or crop the clip; take that back"], ["I", "show all columns"]],
+    ["O", "keep only this person: drop everybody else"], ...KEYS_OF_MANY, ["C, B", "move or crop the clip; take that back"], ["I", "show all columns"],
+    ["F, M", "search the pictures by words; show more like this clip"], ["N", "in a search, go to the next source"], ["L", "select all from the top down to here"]],
 
   picture: (card) => server.address("clip", card.id, "still"),
   video: (card) => server.address("clip", card.id, "video"),
@@ -51,6 +52,7 @@ const clipsView = {
     return [
       this.state(card) && badge(this.state(card), { dropped: "drop", kept: "keep" }[card.status]),
       cutBadge(card),
+      card.group?.before === 0 && h("span", { class: "source" }, `source with ${whole.format(card.group.size)} ${noun(card.group.size, "clip")}`),
       measured && line(measured, "doubt"),
       line(card.caption, measured && card.words ? "" : "two"),
       card.words && line(`“${card.words}”`, "soft"),
@@ -69,6 +71,9 @@ const clipsView = {
       ...cutActions("clip", card, "Move or crop"),
       { key: "s", name: "drop-shot", label: shot ? "Restore shot" : "Drop shot", run: () => server.decide({ action: shot ? "keep" : "drop", of: "shot", target }) },
       ...(person ? [...personActions(person, { lane: person.lane }), { key: "x", name: "split", label: "Somebody else", run: split }] : []),
+      { key: "m", name: "more", label: "More like this", run: () => filters.change({ like: target, search: "" }) },
+      { key: "l", name: "select-down", label: "Select down to here", run: () => many.span(0, grid.selected) },
+      ...(card.group ? [{ key: "n", name: "next-source", label: "Next source", run: () => grid.select(grid.selected - card.group.before + card.group.size) }] : []),
     ];
   },
 

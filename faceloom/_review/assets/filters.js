@@ -1,7 +1,8 @@
 // The filters above the grid. They are kept in the address, so a reload shows the same.
 
 const VIEWS = { clips: clipsView, people: peopleView, rejected: rejectedView, stills: stillsView };
-const DEFAULTS = { view: "clips", status: "", person: "", source: "", text: "", rule: "", column: "", comparison: ">=", value: "", sort: "doubt", reverse: false };
+const DEFAULTS = { view: "clips", status: "", person: "", source: "", text: "", rule: "", column: "", comparison: ">=", value: "", sort: "doubt", reverse: false,
+  conditions: [], search: "", like: "", by_source: true };
 const MORE = "…"; // the option that lists all columns
 const option = (value, text = value, title = null) => h("option", { value, title }, text);
 
@@ -12,19 +13,24 @@ const filters = {
   columns: [],
   listsAll: false,
   reasons: [],
+  counts: null,
 
   labelOf(column) { return this.columns.find(({ name }) => name === column)?.label ?? column; },
 
   fromAddress() {
-    const given = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+    const address = new URLSearchParams(location.hash.slice(1));
+    const given = Object.fromEntries(address);
+    const conditions = address.getAll("and").map((each) => each.match(/^(\S+) (\S+) (.+)$/)?.slice(1)).filter(Boolean);
     const query = Object.fromEntries(Object.entries(given).filter(([name]) => Object.hasOwn(DEFAULTS, name)));
     const first = server.summary.stills && !Object.values(server.summary.counts).some(Boolean) ? "stills" : "clips";
     const view = Object.hasOwn(VIEWS, given.view) ? given.view : first;
-    return this.open({ ...query, view, reverse: given.reverse === "true" }, given.at?.slice(0, 64));
+    return this.open({ ...query, view, conditions, reverse: given.reverse === "true", by_source: given.by_source !== "false" }, given.at?.slice(0, 64));
   },
 
   toAddress() {
-    const changed = Object.entries(this.query).filter(([name, value]) => value !== DEFAULTS[name]);
+    const { conditions, ...fields } = this.query;
+    const changed = Object.entries(fields).filter(([name, value]) => value !== DEFAULTS[name]);
+    changed.push(...conditions.map((each) => ["and", each.join(" ")]));
     history.replaceState(null, "", `#${new URLSearchParams([...changed, ["at", grid.current?.id ?? ""]])}`);
   },
 
@@ -48,9 +54,51 @@ const filters = {
 
   async list(id) {
     const query = this.query;
+    clearTimeout(this.timer);
     this.form.setAttribute("aria-busy", true);
-    await grid.show(VIEWS[query.view], query, id).catch(complain);
-    if (query === this.query) this.form.setAttribute("aria-busy", false);
+    const searches = query.search || query.like;
+    if (searches) say("searching… The first search takes longer.");
+    try {
+      await grid.show(VIEWS[query.view], query, id);
+      if (searches) say("L selects all from the top down to the chosen clip, and D then drops them.");
+    } catch (error) {
+      // The clips that are still shown must not pass for the best matches.
+      if (searches && query === this.query && grid.listing?.query.search + grid.listing?.query.like !== searches) await this.change({ search: "", like: "" });
+      complain(error);
+    }
+    const counts = this.active().length && grid.listing?.query === query ? await ask("counts", query).catch(complain) : null;
+    if (query !== this.query) return;
+    this.showActive(counts);
+    this.form.setAttribute("aria-busy", false);
+  },
+
+  change(fields) { return this.open({ ...this.query, ...fields }); },
+
+  // Each filter of the clips that is set: its name among the counts, its text, and the change that removes it.
+  active() {
+    const { query, query: { conditions, column, comparison, value } } = this;
+    const worded = ([name, sign, text]) => `${this.labelOf(name)} ${{ ">=": "≥", "<=": "≤", "!=": "≠" }[sign] ?? sign} ${text}`;
+    return query.view !== "clips" ? [] : [
+      ...["like", "person", "source", "text"].filter((name) => query[name]).map((name) => [name, `${name} ${query[name]}`, { [name]: "" }]),
+      ...conditions.map((each, at) => [at, worded(each), { conditions: conditions.filter((other) => other !== each) }]),
+      ...(column && value ? [[conditions.length, worded([column, comparison, value]), { column: "", value: "" }]] : []),
+    ];
+  },
+
+  showActive(counts) {
+    this.counts = counts;
+    const chips = this.active().map(([name, text, without]) => h("button",
+      { type: "button", title: "The number is for this filter alone. Click to remove it.", onclick: () => this.change(without) },
+      text, counts && name in counts ? ` (${whole.format(counts[name])})` : "", " ×"));
+    refill(byId("active"), ...chips, counts && h("b", {}, `${whole.format(grid.listing.total)} of ${whole.format(counts.status)} ${noun(counts.status, "clip")}`));
+  },
+
+  keepCondition() {
+    const { conditions, column, comparison, value } = this.query;
+    if (!column || !value) return say("first choose a column and a value", true);
+    if (conditions.length >= server.summary.most_conditions) return say("no more conditions can be added; remove one", true);
+    this.change({ conditions: [...conditions, [column, comparison, value]], column: "", value: "" });
+    this.form.elements.column.focus();
   },
 
   async suggest() {
@@ -59,6 +107,7 @@ const filters = {
     for (const name of ["people", "sources"]) byId(name).replaceChildren(...found[name].map((value) => option(value, "")));
     if (JSON.stringify(found.columns) === JSON.stringify(this.columns)) return;
     this.columns = found.columns;
+    this.showActive(this.counts);
     this.draw();
   },
 
@@ -68,7 +117,11 @@ const filters = {
     elements.rule.replaceChildren(option("", "any"), ...this.reasons.map(({ rule, label, count }) => option(rule, `${label} (${whole.format(count)})`)));
     elements.column.replaceChildren(option("", "any"), ...this.columnOptions(query.column));
     elements.sort.replaceChildren(option("doubt", "nearest to a limit"), option("time", "source and time"), ...this.columnOptions(query.sort));
-    for (const field of elements) {
+    elements.sort.disabled = Boolean(query.search || query.like);
+    elements.by_source.parentElement.hidden = !elements.sort.disabled;
+    if (elements.sort.disabled) elements.sort.replaceChildren(option(query.sort, "best match"));
+    for (const field of this.form.querySelectorAll("[name]")) {
+      if (field.name === "search" && field === document.activeElement) continue; // it may be half typed
       if (field.type === "checkbox") field.checked = query[field.name];
       else if (field.value !== query[field.name]) field.value = query[field.name];
     }
@@ -81,7 +134,12 @@ const filters = {
     return this.listsAll ? options : [...options, option(MORE, "all columns…")];
   },
 
-  changed({ target: field }) {
+  changed({ target: field, type }) {
+    // Half a phrase means something else, so a search waits for Enter.
+    if (field.name === "search") {
+      const search = field.value.trim();
+      return (type === "change" || !search) && search !== this.query.search && this.change({ search, like: "" });
+    }
     if (field.matches("select") && field.value === MORE) {
       this.listsAll = true;
       this.draw();
@@ -95,4 +153,6 @@ const filters = {
 };
 
 filters.form.addEventListener("input", (event) => filters.changed(event));
+filters.form.elements.search.addEventListener("change", (event) => filters.changed(event));
+byId("and").addEventListener("click", () => filters.keepCondition());
 filters.form.addEventListener("submit", (event) => event.preventDefault());

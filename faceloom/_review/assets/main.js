@@ -88,9 +88,9 @@ function showKeys() {
   byId("keys").showModal();
 }
 
-function toFilters() {
+function toFilters(field = "label:not([hidden]) :is(input, select)") {
   byId("filtering").open = true;
-  filters.form.querySelector("label:not([hidden]) :is(input, select)").focus();
+  filters.form.querySelector(field).focus();
 }
 
 // On a keyboard without Latin letters, a letter's key is known by its place.
@@ -124,6 +124,7 @@ function commandFor(event) {
     t: () => many.toggle(grid.selected),
     h: () => replacing.open(),
     "/": toFilters,
+    f: () => toFilters("[name=search]"),
     "?": showKeys,
     escape: () => grid.box.focus(),
   }[key];
