@@ -49,7 +49,10 @@ def caveats(marks: Sequence[Mark], decisions: Sequence[Decision], samples: int) 
         return
     of_samples = [mark.review.keep for mark in marks if mark.outcome == "kept"]
     yield f"{counted(decided, 'mark is', 'marks are')} from {DECISIONS_NAME}"
-    if len(of_samples) < samples:
+    drawn = {each.places for each in decisions if each.check}
+    if decided == len(marks) and all(each.places in drawn for each in decisions if is_mark(each)):
+        yield "all marks are from spot checks, which draw at random; the dataset's card has the shares with their intervals"
+    elif len(of_samples) < samples:
         yield (
             f"marks cover {len(of_samples)} of {counted(samples, 'sample')}, and the review page shows doubtful ones first; "
             "so the shares below describe the marked clips, not the dataset"

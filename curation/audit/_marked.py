@@ -16,9 +16,10 @@ from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._contents.clips import ClipTable, joined
-from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, Place
+from faceloom.shards._format.decisions import DECISIONS_NAME, Decision, Place, in_force
 from faceloom.shards._format.ledger_columns import STRETCHES
 from faceloom.shards._format.places import Places, place_of
+from faceloom.shards._format.spot_checks import list_drawn
 from faceloom.shards._format.tracks import track_of
 
 _COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "t0_s", "t1_s", "outcome", "rule", "stretches")
@@ -91,6 +92,16 @@ def read_marks(
             marks[shown] = _agreed(marks[shown], mark, root) if shown in marks else mark
     notes = [f"{counted(missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if missing else []
     return [marks[subject] for subject in subjects.in_order(marks)], notes
+
+
+def with_spot_marks(decisions: Sequence[Decision]) -> list[Decision]:
+    """The ``decisions`` in force, and in their order the marks of spot checks, as keeps and drops that have a ``check``."""
+    found = {line.id: line for line in in_force(decisions)} | {
+        list(item.marks)[-1]: item.line.model_copy(update={"action": "keep" if item.mark == "fit" else "drop"})
+        for item in list_drawn(decisions)
+        if item.mark in ("fit", "unfit")
+    }
+    return [found[line.id] for line in decisions if line.id in found]
 
 
 def is_mark(decision: Decision) -> bool:

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from faceloom.config import set_leaf
 from faceloom.curation.audit._learning import caveats, learn
-from faceloom.curation.audit._marked import read_marks
+from faceloom.curation.audit._marked import read_marks, with_spot_marks
 from faceloom.curation.audit.limits import Limit, Values, limits_under
 from faceloom.curation.audit.proposals import LEAST_CORRECTED, against_noise
 from faceloom.curation.audit.reviews import Review, RuleScore, score
@@ -25,7 +25,7 @@ from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.decisions import in_force, read_decisions
+from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
@@ -127,7 +127,7 @@ def calibrate(
         cuts = _cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE)
         return Calibration(len(ledger), calibrated, cuts, config, tuple(notes), reasons, nothing=_ALIKE)
-    decisions, kept = in_force(read_decisions(dataset)), pc.equal(rows["outcome"], "kept").to_numpy()
+    decisions, kept = with_spot_marks(read_decisions(dataset)), pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
     asked_for, learnt = learn(marks, limits, {name: column[kept] for name, column in everywhere.items()})
     notes += [*missing, *caveats(marks, decisions, int(kept.sum())), *learnt]

@@ -8,6 +8,7 @@ import signal
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 from aiohttp import web
@@ -15,6 +16,7 @@ from aiohttp import web
 from faceloom._review.behind import note_on
 from faceloom._review.guard import Proxy, add_headers, guard
 from faceloom._review.routes import Routes, as_messages
+from faceloom._review.spot_check import SpotRoutes, begin_check
 from faceloom._review.state import State, writer_of
 from faceloom.building._takedown import Beside
 from faceloom.curation.audit._marks import take_marks
@@ -22,8 +24,9 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.runtime.lease_file import lease_path, read_holder
 from faceloom.shards._format.card import update_card
-from faceloom.shards._format.decisions import deciding
+from faceloom.shards._format.decisions import deciding, in_force, read_decisions
 from faceloom.shards._format.leases import writing
+from faceloom.shards._format.spot_checks import list_checks
 from faceloom.shards._format.storage import remove_files, write_atomic
 from faceloom.shards._people.reviewing import shows
 from faceloom.shards._people.run import _is_outdated, find_people
@@ -56,9 +59,11 @@ def review(
     say: Callable[[str], None],
     origin: str | None = None,
     host: str = HOST,
+    spot_check: int | None = None,
 ) -> None:
     """Serve the page of ``folder`` until Ctrl-C or SIGTERM. Tables of ``marks`` become decisions first.
 
+    With ``spot_check``, the page is a check of so many clips.
     A proxy may show the page at the address ``origin``, and reach the server at ``host``.
     Raises :class:`UserError` if the dataset cannot be read, is being written or reviewed, or if the port is taken.
     """
@@ -81,24 +86,35 @@ def review(
         if read_only is None:
             if marks:
                 say(f"{counted(take_marks(dataset, marks, say), 'mark')} became decisions")
-        elif marks:
+        elif marks or spot_check:
             raise UserError(read_only)
         else:
             say(f"note: {read_only}")
-        state = State(dataset, export, stores=read_only is None)
-        people = state.people.stored
-        if read_only is None and (
-            _is_outdated(people, state.clips.overview.table.record) or not shows(people, state.decisions)
-        ):
-            find_people(dataset, "review")
-            state.refresh()
-        del people
-        decided = len(state.decisions)
-        asyncio.run(_serve(state, folder.absolute().name, read_only, listener, proxy, say))
-        if note := note_on(state):
+        name, before = folder.absolute().name, read_decisions(dataset)
+        if spot_check:
+            begin_check(dataset, spot_check, say)
+            asyncio.run(_serve(partial(SpotRoutes, dataset, export, name), None, listener, proxy, say))
+            after = read_decisions(dataset)
+            note = note_on(State(dataset, export)) if export and in_force(after) != in_force(before) else None
+        else:
+            state = _read_state(dataset, export, writable=read_only is None)
+            asyncio.run(_serve(partial(Routes, state, name, read_only), read_only, listener, proxy, say))
+            after, note = state.decisions, note_on(state)
+        if note:
             say(note)
-        if marks or len(state.decisions) != decided:
+        if marks or spot_check or len(after) != len(before):
             _update_card(dataset, say)
+            if list_checks(after):  # the page has their figure, and says whether the dataset has changed since
+                _update_page(dataset, say)
+
+
+def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> State:
+    state = State(dataset, export, stores=writable)
+    people = state.people.stored
+    if writable and (_is_outdated(people, state.clips.overview.table.record) or not shows(people, state.decisions)):
+        find_people(dataset, "review")
+        state.refresh()
+    return state
 
 
 def _is_writable(dataset: Path) -> bool:
@@ -122,6 +138,18 @@ def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
         say(f"note: the card was not updated: {error}")
 
 
+def _update_page(dataset: Path, say: Callable[[str], None]) -> None:
+    from faceloom.building._audit_page import update_page  # imports the decoders
+    from faceloom.curation.audit.page.page import _shows_checks
+
+    try:
+        if (page := Beside.of(dataset).audit) and not _shows_checks(page, dataset):
+            say(f"Updating the spot check in {page}")
+            update_page(dataset, page)
+    except UserError as error:
+        say(f"note: the audit page was not updated: {error}")
+
+
 def _listen(host: str, port: int) -> socket.socket:
     try:
         return socket.create_server((host, port))
@@ -135,14 +163,13 @@ def _listen(host: str, port: int) -> socket.socket:
 
 
 async def _serve(
-    state: State,
-    name: str,
+    make_routes: Callable[[], Routes | SpotRoutes],
     read_only: str | None,
     listener: socket.socket,
     proxy: Proxy | None,
     say: Callable[[str], None],
 ) -> None:
-    token, routes, stopped = secrets.token_hex(16), Routes(state, name, read_only), asyncio.Event()
+    token, routes, stopped = secrets.token_hex(16), make_routes(), asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopped.set)

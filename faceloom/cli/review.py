@@ -32,6 +32,15 @@ def review(
     host: Annotated[
         str, typer.Option(metavar="IP", help="With --origin: where to listen, if the proxy is on another machine.")
     ] = "127.0.0.1",
+    spot_check: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=2000,
+            metavar="N",
+            help="Instead, judge N random clips and N/2 rejected moments, blind, to measure the share that is fit.",
+        ),
+    ] = None,
 ) -> None:
     """Watch the clips in a browser as the trainer gets them; drop them, edit captions, and sort people.
 
@@ -45,10 +54,12 @@ def review(
         console.print(line, soft_wrap=True, highlight=False)
 
     if not update:
-        server.review(folder, port, marks or [], say, origin, host)
+        server.review(folder, port, marks or [], say, origin, host, spot_check)
         return
     from faceloom.building._update import update_export
 
+    if spot_check:
+        raise UserError("--spot-check needs the page; leave out --update-export")
     if marks:
         raise UserError("--marks needs the page; leave out --update-export, and press the page's button")
     dataset, export = server.open_folder(folder)

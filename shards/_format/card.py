@@ -34,6 +34,7 @@ from faceloom.shards._format.left_out import count_reasons, read_barred, read_le
 from faceloom.shards._format.people import read_people
 from faceloom.shards._format.prompts import PROMPTS_NAME
 from faceloom.shards._format.replaced import Replaced
+from faceloom.shards._format.spot_checks import describe_checks, list_checks
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.tracks import track_of
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, ledger_path
@@ -82,8 +83,10 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
 
 
 def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> bool:
-    """Whether the card is wrong about what training gets. Finding that out does not read the ledger."""
+    """Whether the card is wrong about what training gets, or how fit it is. Finding that out does not read the ledger."""
     card, section = find_bytes(root, CARD_NAME) or b"", "\n".join(_training(root, record, left_out))
+    if "\n".join(_spot_checks(root, record, left_out)).encode() not in card:
+        return True
     return section.encode() not in card if section else _DIFFERENCE.encode() in card
 
 
@@ -172,7 +175,9 @@ def _description(root: Path, record: DatasetRecord, people: pa.Table) -> Iterato
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
     yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
-    yield from _training(root, record, read_left_out(root, parts, read_barred(root, parts, replaced), replaced))
+    left_out = read_left_out(root, parts, read_barred(root, parts, replaced), replaced)
+    yield from _training(root, record, left_out)
+    yield from _spot_checks(root, record, left_out)
     yield "## Sources and licences\n"
     yield "The licences are as they were given with the footage. A kept clip may have several samples.\n"
     counted = ("clips", "kept", "rejected", "failed", "samples")
@@ -282,6 +287,13 @@ def _training(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator
         yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
     elif record._has_labels:
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
+
+
+def _spot_checks(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
+    if told := describe_checks(list_checks(read_decisions(root)), record, left_out, _text):
+        yield "## Spot check\n"
+        yield from ("\n".join(sentences) + "\n" for sentences in told)
+        yield "Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.\n"
 
 
 def _saved(table: pa.Table) -> pa.ChunkedArray | pa.Array:

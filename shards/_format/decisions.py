@@ -33,7 +33,8 @@ MOST_CHARACTERS = 10_000
 IN_DOUBT = "takedown"
 """The ``rule`` of a drop that a takedown has made, because the track may show its person."""
 
-Action = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo"]
+Action = Literal["drop", "keep", "caption", "cut", "name", "merge", "split", "undo", "check"]
+Mark = Literal["fit", "unfit", "skip"]
 Scope = Literal["clip", "shot", "person", "stretch", "still"]
 _SCOPES: dict[Action, tuple[Scope | None, ...]] = {
     "drop": ("clip", "shot", "person", "stretch", "still"),
@@ -44,6 +45,7 @@ _SCOPES: dict[Action, tuple[Scope | None, ...]] = {
     "merge": ("person",),
     "split": ("person",),
     "undo": (None,),
+    "check": (None, "clip", "stretch"),
 }
 
 
@@ -78,6 +80,42 @@ class Place(BaseModel):
         return self.t0_s or 0.0, self.t1_s or 0.0
 
 
+class Draw(BaseModel):
+    """Begins a spot check of ``clips`` out ``of_clips``, and of ``moments`` out ``of_seconds`` of rejected footage.
+
+    ``asked`` is the user's number. ``dataset`` and ``left_out`` are checksums of what they were drawn from.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
+
+    asked: int
+    clips: int
+    of_clips: int
+    moments: int
+    of_seconds: float
+    dataset: str
+    left_out: str
+
+
+class Question(BaseModel):
+    """An item of the line ``draw``, whose row is in this ``part`` of the ledger. The time ``shown_s`` is to be judged."""
+
+    model_config = Draw.model_config
+
+    draw: str
+    part: int
+    shown_s: tuple[float, float] | None = None
+
+
+class Answer(BaseModel):
+    """A ``mark`` for the line ``question``."""
+
+    model_config = Draw.model_config
+
+    question: str
+    mark: Mark
+
+
 class Decision(BaseModel):
     """One line of the file.
 
@@ -94,6 +132,7 @@ class Decision(BaseModel):
     merge   person                   The people at ``places`` and at ``others`` are one.
     split   person                   The lanes ``places`` are somebody else than the person at ``others``.
     undo                             The decision ``undoes`` counts as not made.
+    check   none, clip, stretch      ``check`` is a step of a spot check. This changes no sample.
     ======= ======================== ====================================================================================
 
     A person is given by a few of their lanes. ``rule`` is the one that rejected a stretch, or should have rejected a clip.
@@ -112,6 +151,7 @@ class Decision(BaseModel):
     others: tuple[Place, ...] = ()
     crop: tuple[float, float, float, float] | None = None
     undoes: str | None = None
+    check: Draw | Question | Answer | None = None
     id: str = Field(default_factory=lambda: secrets.token_hex(8))
 
     @model_validator(mode="after")
@@ -119,6 +159,7 @@ class Decision(BaseModel):
         if self.of not in _SCOPES[self.action]:
             raise ValueError(f"{self.action} cannot be of {self.of or 'nothing'}")
         needed = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
+        needed["check"] = () if isinstance(self.check, Draw) else ("check", "of", "places")
         if missing := [name for name in needed.get(self.action, ("places",)) if not getattr(self, name)]:
             raise ValueError(f"{self.action} needs {' and '.join(missing)}")
         if self.action == "cut" and any(place.t0_s == place.t1_s for place in self.places):
@@ -225,15 +266,18 @@ def _lines(data: bytes) -> Iterator[Decision | None]:
             raise ValueError(f"line {number}: {fault}; correct or delete that line") from None
 
 
-def in_force(decisions: Sequence[Decision]) -> list[Decision]:
-    """The ``decisions`` without those that were undone, and without the undos. Undoing an undo brings its decision back."""
+def in_force(decisions: Sequence[Decision], *, of_checks: bool = False) -> list[Decision]:
+    """The ``decisions`` without those that were undone, and without the undos. Undoing an undo brings its decision back.
+
+    The lines of spot checks decide nothing, so they are left out. ``of_checks`` gives only them.
+    """
     undone, standing = set[str | None](), []
     for decision in reversed(decisions):
         if decision.id in undone:
             continue
         if decision.action == "undo":
             undone.add(decision.undoes)
-        else:
+        elif (decision.action == "check") == of_checks:
             standing.append(decision)
     return standing[::-1]
 

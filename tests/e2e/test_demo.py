@@ -25,12 +25,16 @@ from faceloom.curation.demo_man import held_out_keys
 from faceloom.curation.ledger import manifest_rows, read_ledger
 from faceloom.evaluation.footage import of_file
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards._format.decisions import read_decisions
+from faceloom.shards._format.verdicts import read_verdicts
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FPS, FRAMES, HEIGHT, WIDTH, decode_field, layer_fields
 from faceloom.shards.video import decode_video
 from faceloom.weights.models import model_path
 from tests.browser import Visit
+from tests.curation.audit.page.sliders import find_contradictions, list_sliders
 from tests.e2e.command import CHEAP_DEMO, faceloom, short_demo
+from tests.review.serving import opened, served
 
 pytestmark = pytest.mark.e2e
 
@@ -109,11 +113,58 @@ def test_without_the_hub_the_demo_says_that_it_uses_the_stand_in(ended: Demo) ->
 
 def test_the_audit_page_shows_the_run_and_a_clip_of_every_outcome(demo: Path, visit: Visit) -> None:
     visit.open(demo / "audit.html")
-    assert visit.page.locator(".verdict .now").inner_text() == str(sum(clip.outcome == "kept" for clip in DEMO))
+    assert f"{sum(clip.outcome == 'kept' for clip in DEMO)} kept" in visit.page.locator(".figures .facts").inner_text()
     shown = set(visit.page.locator(".example .source").all_inner_texts())
     assert {clip.name for clip in DEMO if clip.outcome == "rejected"} <= shown
     failed = [clip.name for clip in DEMO if clip.outcome == "failed"]
     assert [name.split("/")[0] for name in visit.page.locator("td .source").all_inner_texts()] == failed
+
+
+@pytest.mark.parametrize("count", [3, pytest.param(None, marks=pytest.mark.slow)], ids=["costliest", "all"])
+def test_sliders_have_their_own_names_and_do_not_contradict_what_if(demo: Path, visit: Visit, count) -> None:
+    visit.open(demo / "audit.html")
+    titles = visit.page.locator(".thresholds .cost .label").all_text_contents()
+    assert len(set(titles)) == len(titles) > 40
+    assert "faceloom build --reuse" in visit.page.locator(".config").inner_text()
+    moves = itertools.product([*list_sliders(visit)[:count], "text.max_share"], (-0.9, 0.9))
+    assert [line for move in moves for line in find_contradictions(visit, demo / "dataset", *move)] == []
+
+
+def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo, tmp_path, browser, visit, run):
+    dataset = shutil.copytree(demo / "dataset", tmp_path / "dataset")
+    shutil.copy(demo / "audit.html", tmp_path)
+
+    def mark(key):
+        tab.wait_for("player.readyState > 0")
+        tab.press(key)
+
+    with served(tmp_path, "--spot-check", 2) as server:  # it is killed after one mark
+        assert server.request("POST", "check", json={"action": "unfit", "turn": server.get("check")["turn"]}).ok
+    _, *drawn, _ = read_decisions(dataset)
+    bad = next(each for each in drawn if each.of == "clip")
+    with served(tmp_path, "--spot-check", 2) as server, opened(browser, server) as tab:
+        assert tab.text("#position") == "2 of 3"
+        tab.press("u")
+        assert "not saved" in server.request("POST", "check", json={"action": "fit", "turn": 0}).text
+        for at, item in enumerate(drawn):
+            assert server.get("check") | {"turn": 0} == {"turn": 0, "at": at, "total": 3, "form": "footage", "said": ""}
+            assert server.request("GET", f"crop/{at}").status_code == 422
+            mark("k")
+            if item.of == "clip":
+                assert tab.page.get_attribute("#player", "src") in (None, f"crop/{at}")
+                mark("d" if item is bad else "k")
+            assert ("Faceloom kept it" if item.of == "clip" else "Faceloom rejected it") in tab.text("#said")
+        figure = tab.text("#panel h2")
+        assert re.match(r"50 % fit \(\d+ to \d+ %\), from 2 clips", figure)
+        assert not read_verdicts(dataset).drops
+        assert "1 of 2 kept clips and 0 of 1 rejected clip were" in run("calibrate", dataset)[1]
+        tab.press("x")
+        server.stop()
+    verdicts = read_verdicts(dataset)
+    assert [verdicts.samples["clip_id"][row].as_py() for row in verdicts.drops] == [bad.places[0].sample]
+    visit.open(tmp_path / "audit.html")
+    for text in (visit.page.locator(".check").inner_text(), (dataset / "README.md").read_text("utf-8")):
+        assert all(words in text for words in (figure, "of good footage is lost", "has changed since the draw")), text
 
 
 def test_a_rejection_names_rule_value_and_threshold_and_a_failure_stage_and_message(demo: Path) -> None:

@@ -106,5 +106,5 @@ def test_its_slider_moves_in_a_browser(built, visit):
     assert "Dark (brightness)" in visit.page.locator(".reasons h3").all_inner_texts()
     slider = visit.page.locator("#card-measures-brightness-min_luma input[type=range]")
     slider.press("End")
-    visit.wait_for("() => document.querySelector('.verdict .out .count').innerText.includes('1')")
+    visit.wait_for("() => document.querySelector('.verdict .out .count').innerText > 0")
     visit.wait_for(f"() => location.hash === '#measures.brightness.min_luma={slider.input_value()}'")

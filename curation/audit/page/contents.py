@@ -37,6 +37,19 @@ from faceloom.curation.rules.table import rules_as_json, rules_under
 _CAUSES_SHOWN = 50
 _MESSAGES_SHOWN = 3
 _RANGE_STEPS = 200
+_TITLES = {
+    "window.min_frames": "shortest sample",
+    "video.fps": "frame rate of the samples",
+    "crop.max_upscale": "crop enlarged too much",
+    "sound.min_speech_share": "too little speech",
+    "motion.mode": "kinds of motion that are needed",
+    "motion.min_expression_activity": "too little expression",
+    "motion.min_head_range_deg": "head moves too little",
+    "motion.min_jaw_open_range": "jaw moves too little",
+    "motion.min_lip_gap_range_cm": "lips move too little",
+    "motion.min_mouth_aspect_range": "mouth changes too little",
+}
+"""Of the controls that the words of their first rule would not tell apart."""
 
 
 @dataclass(frozen=True)
@@ -111,6 +124,9 @@ def _controls(charts: Sequence[_Chart], config: CurationConfig) -> list[dict[str
         shown.sort(key=lambda i: all(limit.threshold != Setting(path) for limit in charts[i].limits))
         of_rules = [i for i, rule in enumerate(rules) if path in settings_in(rule.value) | settings_in(rule.threshold)]
         made = control(path, config) | _effect(path, config) | {"charts": shown, "rules": of_rules}
+        if path == "window.min_frames":
+            made["most"] = config.window.frames
+        made["title"] = _TITLES.get(path) or label("rejected", rules[of_rules[0]].name, config)
         if made["kind"] in {"number", "whole"}:
             made |= _range(made, charts[shown[0]] if shown else None, config)
         controls.append(made)
@@ -123,6 +139,8 @@ def _effect(path: str, config: CurationConfig) -> dict[str, Any]:
     """How a change of the setting affects recorded statistics; see :mod:`faceloom.curation.rules.effects`."""
     effect = effect_of(path, config)
     only = None if effect.only is None else as_json(where(effect.only, 1, 0))
+    if config._every_second and path == "character.min_face_window_share":
+        only = None  # the stored analysis depends on it, so `what-if` cannot tell of any sample either
     return {"effect": effect.kind, "why": effect.why, "stale": sorted(effect.stale), "only": only}
 
 

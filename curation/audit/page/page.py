@@ -14,6 +14,7 @@ import faceloom
 from faceloom.curation._audio.said import WORDS_COLUMN
 from faceloom.curation._pipeline.judged import Finder
 from faceloom.curation._time.account import Account
+from faceloom.curation._time.words import label
 from faceloom.curation.audit.explain import source_text
 from faceloom.curation.audit.page._budget import Budget, grant_budget
 from faceloom.curation.audit.page._exported import exported_picture, exported_preview, prompt_of
@@ -27,20 +28,24 @@ from faceloom.curation.audit.page.contents import rule_texts
 from faceloom.curation.audit.page.examples import Example
 from faceloom.curation.audit.page.previews import Preview, _kept_preview, _source_previews
 from faceloom.curation.audit.page.strata import MOST_ROWS
-from faceloom.curation.config import other_than_default, recorded_config
+from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.host._counting import counting
-from faceloom.page.html import assemble, is_page
+from faceloom.page.html import _script_json, assemble, is_page
 from faceloom.shards._contents.clips import PART
+from faceloom.shards._contents.table import SampleTable
+from faceloom.shards._format.analysis import analysed_parts
 from faceloom.shards._format.commits import find_last_commit
+from faceloom.shards._format.decisions import read_decisions
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import Replaced
 from faceloom.shards._format.sample_captions import SampleCaptions
+from faceloom.shards._format.spot_checks import describe_checks, list_checks
 from faceloom.shards._format.storage import read_bytes, write_atomic
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards.dataset import DatasetRecord
@@ -116,7 +121,10 @@ def write_page(
         "command": str(dataset),
         "review": None if is_remote(dataset) else f"faceloom review {shlex.quote(str(dataset))}",
         "stamp": stamp,
+        "tiled": config._every_second,
+        "reusable": config._every_second and bool(analysed_parts(dataset)),
         "dropped": len(shown.dropped),
+        "checks": _describe_checks(dataset, record, config),
         "exported": found.exported,
         "version": faceloom.__version__,
         "complete": record.complete,
@@ -159,6 +167,20 @@ def is_page_of(path: AnyPath, name: str, record: DatasetRecord) -> bool:
 def render(contents: Mapping[str, Any]) -> bytes:
     """The HTML of a page with these ``contents``."""
     return assemble(_TITLE, files("faceloom.curation.audit.page") / "assets", _SCRIPTS, contents)
+
+
+def _shows_checks(page: Path, dataset: Path) -> bool:
+    """Whether ``page`` says of the spot checks what a new one would."""
+    record = DatasetRecord.load(dataset)
+    told = _describe_checks(dataset, record, recorded_config(record.config))
+    return f'"checks":{_script_json(told)}'.encode() in read_bytes(page)
+
+
+def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
+    if not (checks := list_checks(read_decisions(dataset))):
+        return []
+    left_out = SampleTable(dataset, record).left_out()
+    return describe_checks(checks, record, left_out, lambda rule: label("rejected", rule, config))
 
 
 def _written(dataset: Path) -> str:

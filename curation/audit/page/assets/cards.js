@@ -18,26 +18,29 @@ class Card {
     });
     if (!charts.length && this.inputs.slider) charts.push(h("div", { class: "first" }, this.inputs.slider));
     const [first, ...more] = charts;
+    // The charts lack the rejected stretches of clips that have samples.
+    const example = contents.tiled && cost.causes.length === 1 && cost.causes[0].example;
     this.element = h("article", { class: "card", id: `card-${id}` },
-      this.#costLine(rules),
+      this.#costLine(),
       h("header", {},
         h("h3", {}, h("label", { for: id }, control.path.split(".").flatMap((word, i) => (i ? [h("wbr"), `.${word}`] : [word])))),
         this.inputs.field),
       h("p", { class: "rules" }, rules.length > 1 ? "rules " : "rule ", rules.flatMap((rule, i) => [i ? ", " : "", term(rule.name, rule.asks)])),
       control.effect === "threshold" ? null : h("p", { class: "rules" }, term("affects what is measured", [capital(control.why), "After a change, the clips concerned must be measured again. The ledger cannot tell what becomes of them."], "span")),
       first,
+      example ? h("p", { class: "rules" }, `Rejected, for example: ${stretchOf(example.stretch).why}.`) : null,
       more.length ? h("details", {}, h("summary", {}, `${more.length} more ${more.length > 1 ? "statistics" : "statistic"} with this limit`), more) : null);
   }
 
-  // What the setting's rules cost in the ledger, under the name of the costliest.
-  #costLine(rules) {
-    const { causes, seconds, personSeconds, rows, free } = this.cost, [first, ...more] = causes;
+  // What the setting's rules cost in the ledger.
+  #costLine() {
+    const { causes, seconds, personSeconds, rows, free } = this.cost, [first] = causes;
     // A rule costs no footage where somebody else is kept meanwhile.
     const lost = free ? (this.control.value === null ? "off" : "rejects nothing")
       : seconds ? amount(seconds) : personSeconds ? `${amount(personSeconds)} of people` : `${whole.format(rows)} rejected`;
     return h("p", { class: "cost" },
       first ? swatch(first) : null,
-      h("span", { class: "label" }, capital((first ?? rules[0]).label), more.length ? h("span", { class: "unit" }, ` and ${more.length} more`) : null),
+      h("span", { class: "label" }, capital(this.control.title)),
       h("span", { class: free ? "number unit" : "number" }, lost));
   }
 

@@ -43,7 +43,7 @@ class Chart {
     return h("figure", { class: "chart", role: "img", "aria-label": this.#spoken(measured) },
       picture,
       h("figcaption", {},
-        h("span", {}, `${below ? "≤ " : ""}${formatted(this.low, ends)}${single ? " in every clip" : ""}`),
+        h("span", {}, `${below ? "≤ " : ""}${formatted(this.low, ends)}${single ? (others[0] ? " in every clip" : " in all that was kept") : ""}`),
         readout,
         h("span", {}, single ? "" : `${above ? "≥ " : ""}${formatted(this.high - (one ? 1 : 0), ends)}`)));
   }

@@ -45,6 +45,9 @@ class Opening {
     const each = h("input", { type: "checkbox", onchange: () => this.#account(each.checked ? "person_seconds" : "seconds") });
     this.element = h("section", { class: "opening" },
       this.#warnings().map((text) => h("p", { class: "note" }, text)),
+      contents.checks.map(([figure, ...more]) => h("p", { class: "note check" },
+        term("Spot check", "Made with faceloom review --spot-check. Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.", "span"),
+        ": ", h("strong", {}, figure), ` ${more.join(" ")}`)),
       h("div", { class: contents.gallery.length > 2 ? "yield" : "yield few" }, this.#figures(), this.#gallery()),
       this.total,
       h("header", {}, h("h2", {}, this.samples ? "Why the rest was not kept" : "Why nothing was kept"), this.counting,
@@ -165,14 +168,11 @@ class Opening {
     this.pictures.forEach((picture, k) => {
       const then = decider.then[decider.firstPicture + k];
       picture.classList.toggle("moves", then !== KEPT);
-      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "to be curated again";
+      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "undecided";
     });
     if (!changed) return this.after.replaceChildren(this.tryOthers);
-    const seconds = this.remaining.seconds();
-    const stay = decider.count(() => true, (then) => then === KEPT, () => true);
-    const samples = `${counted(stay)} ${noun(stay.count, "sample")}`;
     this.after.replaceChildren(
-      h("strong", {}, `Of this, your thresholds keep ${seconds ? `${amount(seconds[1], this.time.seconds)} in ` : ""}${samples}.`),
-      ` ${seconds ? "The other figures" : "Times and reasons"} here do not follow the sliders.`);
+      h("strong", {}, `With your thresholds, of ${this.remaining.tell()}`),
+      this.contents.tiled ? ` Undecided footage: ${this.remaining.undecided()}.` : " The other figures here do not follow the sliders.");
   }
 }

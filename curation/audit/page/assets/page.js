@@ -16,14 +16,14 @@ async function start() {
     h("option", { value: "" }, `all ${contents.datasets.length} datasets`),
     contents.datasets.map((name, i) => h("option", { value: i }, name)));
   if (contents.datasets.length < 2) datasets.hidden = true;
-  const chosen = (stratum) => !stratum.further && (datasets.value === "" || stratum.dataset === Number(datasets.value));
+  const chosen = (stratum) => decider.isCounted(stratum) && (datasets.value === "" || stratum.dataset === Number(datasets.value));
 
   const costs = new Costs(contents, decider);
   const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), costs.causes, contents.people);
   await timelines.show(0);
-  const remaining = new Remaining(contents, decider);
+  const remaining = new Remaining(contents, decider, state);
   await remaining.read();
-  const verdict = new Verdict(decider, state, datasets, remaining);
+  const verdict = new Verdict(decider, state, datasets, remaining, contents.tiled);
   const funnel = new Funnel(contents, decider, meanings, costs);
   const thresholds = new Thresholds(contents, state, costs);
   const opening = new Opening(contents, decider, costs, { timelines, thresholds, remaining });
@@ -49,7 +49,9 @@ async function start() {
       timelines.element,
       h("section", { class: "what-if" },
         h("h2", {}, "Thresholds"),
-        h("p", { class: "intro" }, "Move a threshold, and the page decides every clip of the ledger again. The costliest come first. Footage that a looser threshold would add is not counted: that takes a new run."),
+        h("p", { class: "intro" }, "The costliest come first. ", contents.tiled
+          ? "Move one, and the page judges today's samples again. It cannot cut new ones, so footage that may give some is undecided. The charts show the samples, and one try of each clip without any."
+          : "Move one, and the page decides every clip of the ledger again. Footage that a looser threshold would add is not counted: that takes a new run."),
         h("p", { class: "legend" },
           h("span", { class: "kept" }, "kept"), h("span", { class: "others" }, "not kept"), h("span", { class: "limit" }, "threshold"), h("span", { class: "refused" }, "rejected range"),
           "Bar heights show the square root of the count."),

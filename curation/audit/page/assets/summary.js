@@ -1,6 +1,7 @@
 // Sums up the effect of the settings in one line, which stays visible.
+// A `tiled` ledger has tried every second, but has rows only for the windows that passed. So it counts samples, not clips.
 class Verdict {
-  constructor(decider, state, datasets, remaining) {
+  constructor(decider, state, datasets, remaining, tiled) {
     this.decider = decider;
     this.remaining = remaining;
     this.cells = {};
@@ -9,20 +10,27 @@ class Verdict {
       return h("div", { class: `cell ${name}` }, term(label, explanation, "span"), h("p", {}, ...this.cells[name]));
     };
     this.now = h("span", { class: "now" });
-    const kept = cell("kept", "kept", "Clips kept under the thresholds below. The number before the arrow is what the ledger kept.");
-    kept.lastChild.prepend(this.now, h("span", { class: "arrow", "aria-hidden": "true" }, "→"));
+    const cells = tiled ? [
+      cell("kept", "samples known to pass", "Of today's samples, these pass the thresholds below. A new cut may move them, and add others."),
+      cell("out", "break a rule", "These samples would go. A new cut may find other windows or crops in their footage."),
+      cell("unknown", "undecided", "A changed setting requires new windows or measurements for these samples."),
+      cell("open", "undecided footage", "A new cut may keep or lose this footage, in all datasets together: what a looser rule had rejected, and that of the samples which are not known to pass. faceloom what-if selects from it again."),
+    ] : [
+      cell("kept", "kept", "Clips kept under the thresholds below, of those that the ledger kept."),
+      cell("out", "would be rejected", "The ledger kept these clips, but a rule would now reject them."),
+      cell("in", "would pass", "These clips are fully measured, and no rule would reject them. They have no samples yet, so they must be curated again."),
+      cell("unknown", "undecided", "No rule rejects these clips so far, but some statistics are missing: a rule rejected them before everything was measured, or a changed setting requires new measurements. Only curating them again can tell."),
+    ];
+    this.cells.kept[0].after(h("span", { class: "of" }, "of"), this.now);
     this.spoken = h("p", { class: "unseen", role: "status" });
     this.samples = h("span");
     this.datasets = datasets;
     this.reset = h("button", { type: "button", onclick: () => state.reset() }, "Reset");
     this.element = h("div", { class: "verdict" },
-      kept,
-      cell("out", "would be rejected", "The ledger kept these clips, but a rule would now reject them."),
-      cell("in", "would pass", "These clips are fully measured, and no rule would reject them. They have no samples yet, so they must be curated again."),
-      cell("unknown", "undecided", "No rule rejects these clips so far, but some statistics are missing: a rule rejected them before everything was measured, or a changed setting requires new measurements. Only curating them again can tell."),
+      cells,
       h("div", { class: "tools" }, datasets, this.reset),
       h("p", { class: "samples" }, this.samples, " ",
-        decider.strata.some(({ further }) => further) ? h("span", {}, "The other counts are of clips, each judged by its first sample.") : null),
+        !tiled && decider.strata.some(({ further }) => further) ? h("span", {}, "The other counts are of clips, each judged by its first sample.") : null),
       this.spoken);
   }
 
@@ -38,23 +46,18 @@ class Verdict {
       in: this.decider.count(any, is(WOULD_PASS), chosen),
       unknown: this.decider.count(any, is(UNKNOWN), chosen),
     };
-    for (const [name, found] of Object.entries(counts)) {
+    for (const [name, found] of Object.entries(counts).filter(([name]) => this.cells[name])) {
       this.cells[name][0].textContent = counted(found);
       this.cells[name][1].textContent = errorOf(found);
     }
     const dataset = this.datasets.value === "" ? null : Number(this.datasets.value);
-    const rows = (stratum) => dataset === null || stratum.dataset === dataset;
-    const seconds = this.remaining.seconds(dataset);
-    this.samples.textContent = [
-      seconds && `Kept footage: ${seconds.map((each) => amount(each, seconds[0])).join(" → ")}.`,
-      `Samples: ${whole.format(this.decider.countNow(is(KEPT), rows))} → ${counted(this.decider.count(any, is(KEPT), rows))}.`,
-    ].filter(Boolean).join(" ");
+    this.samples.textContent = this.remaining.tell(dataset);
+    if (this.cells.open) this.cells.open[0].textContent = this.remaining.undecided();
     this.reset.disabled = !changed;
     clearTimeout(this.speaking);
     this.speaking = setTimeout(() => {
-      this.spoken.textContent = changed
-        ? `Kept: ${whole.format(now)} before, ${counted(counts.kept)} after. ${counted(counts.out)} would be rejected, ${counted(counts.in)} would pass, ${counted(counts.unknown)} are undecided.`
-        : "";
+      const told = Object.values(this.cells).map(([count]) => `${capital(count.closest(".cell").firstChild.textContent)}: ${count.textContent}.`);
+      this.spoken.textContent = changed ? told.join(" ") : "";
     }, 600);
   }
 }

@@ -28,7 +28,7 @@ class Datasets {
       return [name, whole.format(all), whole.format(rejected), whole.format(failed), whole.format(kept), percent.format(kept / all), then, share];
     });
     this.element = h("section", {}, h("h2", {}, "Datasets"),
-      table([{ text: "dataset" }, ...["clips", "rejected", "failed", "kept before", "share", "kept after", "share"].map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
+      table([{ text: "dataset" }, ...["clips", "rejected", "failed", "kept before", "share", contents.tiled ? "first sample passes" : "kept after", "share"].map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
   }
 
   update() {

@@ -139,7 +139,7 @@ def test_the_configuration_it_offers_is_the_one_that_it_decided_by(
     saved = tmp_path / download.value.suggested_filename
     download.value.save_as(saved)
     assert load(CurationConfig, str(saved)) == wanted
-    line = visit.page.get_by_label("Command that gives the same counts").input_value()
+    line = visit.page.get_by_label("Command that tries these thresholds").input_value()
     assert line == f"faceloom what-if {dataset} " + " ".join(
         f"--set {setting}" for setting in sorted(settings, key=lambda s: s.startswith("crop"))
     )
@@ -397,9 +397,7 @@ def test_of_a_large_ledger_it_decides_a_sample_and_says_so(visit: Visit, dataset
     assert 0 < error < 200
     assert abs(number(kept) - exact) < 2 * error
     assert "sample" in visit.page.locator(".what-if > .note").inner_text()
-    assert visit.page.locator(".after").inner_text() == (
-        f"Of this, your thresholds keep {kept} samples. Times and reasons here do not follow the sliders."
-    )
+    assert f" samples: {kept} passing, ≈ " in visit.page.locator(".after").inner_text()
 
 
 def test_clips_are_reviewed_with_keys_and_saved_as_a_table(
