@@ -4,6 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from faceloom.shards._format.measures import MEASURES_FOLDER, RECORD_NAME
 from faceloom.shards._format.remote_files import list_entries
 from faceloom.storage.location import is_remote
 
@@ -16,6 +17,14 @@ def version_in(entry: Mapping[str, object]) -> tuple[object, ...]:
     return tuple(map(entry.get, _VERSION))
 
 
+def _read_local(path: Path) -> object:
+    """Files appear in their folders by renaming, which changes the folder's time. Measures lie one folder deeper."""
+    if not path.exists():
+        return None
+    inner = sorted(path.glob(f"*/{RECORD_NAME}")) if path.name == MEASURES_FOLDER else []
+    return tuple((each.st_mtime_ns, each.st_size) for each in map(Path.stat, [path, *inner]))
+
+
 class Stamps:
     """A remote folder has no time of its own, and may be large. So it is listed only every :data:`_RELIST_S`."""
 
@@ -24,9 +33,8 @@ class Stamps:
 
     def read(self, paths: Sequence[Path]) -> dict[Path, object]:
         """What changes with each of ``paths``, which are in one storage; None for a missing one. Raises ``OSError``."""
-        if not is_remote(paths[0]):  # files appear in their folders by renaming, which changes the folder's time
-            found = {path: path.stat() if path.exists() else None for path in paths}
-            return {path: each and (each.st_mtime_ns, each.st_size) for path, each in found.items()}
+        if not is_remote(paths[0]):
+            return {path: _read_local(path) for path in paths}
         listed = {folder: list_entries(folder) for folder in {path.parent for path in paths}}
         entries = {path: listed[path.parent].get(path.name) for path in paths}
         return {
