@@ -1,10 +1,10 @@
 """How fast search is, and how well it finds ten phrases.
 
-    python -m bench.search FOLDER [--samples 1000000]
+    OMP_NUM_THREADS=1 python -m bench.search FOLDER [--samples 1000000]
     python -m bench.search DATASET --labels labels.csv
 
 The first makes up a dataset in FOLDER, unless it is there: a ledger as `build` writes it, random vectors, and their
-catalogue. It loads the real model, and asks for each phrase once. The first query also reads the vectors, from the system's
+catalogue. It loads the real model, and asks for each phrase once. Each query reads the vectors, from the system's
 cache. Memory is the peak resident set, and what the queries have added to it since the model was loaded.
 
 The second needs a real dataset with vectors. The table has `clip_id`, and for each phrase a column of 1, 0, or nothing where

@@ -113,8 +113,8 @@ class Dataset:
         """The ``limit`` samples that fit ``phrase``, or look ``like`` the clip with that id, best first; None gives all.
 
         Needs ``faceloom add DATASET search``; samples that failed there are left out. After the ``columns`` comes
-        ``match``: the log-odds of the phrase against any person, or the cosine to the example. The model, and up to
-        1 GiB of vectors, stay in memory.
+        ``match``: the log-odds of the phrase against any person, or the cosine to the example. The model stays in memory,
+        and so do remote vectors up to 1 GiB.
         """
         if limit is not None and not (isinstance(limit, Integral) and limit > 0):
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")

@@ -14,12 +14,13 @@ from faceloom.shards._contents.table import SampleTable, Scope
 from faceloom.shards._format.measures import MeasureRecord, find_vectors, read_vectors
 from faceloom.shards._format.vectors import VECTOR, score_vectors, unpack_vector
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage.location import is_remote
 
 SCORE = "match"
 _SCHEMA = pa.schema([("clip_id", pa.string()), ("part", pa.int32()), (SCORE, pa.float64())])
 _HELD_BYTES = 1 << 30
 _held: dict[str, list[pa.Table]] = {}
-"""The vectors that were read last, by the checksum of their record, unless they take more than ``_HELD_BYTES``."""
+"""The remote vectors that were read last, by the checksum of their record, unless they take more than ``_HELD_BYTES``."""
 
 
 def find_direction(root: Path, phrase: str | None, like: str | None) -> np.ndarray:
@@ -79,7 +80,7 @@ def _read(root: Path, record: MeasureRecord) -> Iterable[pa.Table]:
     tables, nbytes = [], 0
     for rows in read_vectors(root, record):
         nbytes += rows.nbytes
-        tables = [*tables, rows] if nbytes <= _HELD_BYTES else []
+        tables = [*tables, rows] if is_remote(root) and nbytes <= _HELD_BYTES else []
         yield rows
     if tables:
         _held[checksum] = tables

@@ -93,7 +93,8 @@ def carry_measures(made: Derivation) -> None:
             parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in made.parts)
             clips = [rows["clip_id"].combine_chunks() for rows in parts]
             if measure.has_vectors:
-                values = pa.concat_tables(read_vectors(made.source, measure)).drop_columns("part")
+                tables = (rows.drop_columns("part") for rows in read_vectors(made.source, measure))
+                values = pa.concat_tables([measure.file_schema.empty_table(), *tables])
             else:
                 values = read_values(made.source, measure)
             write_parts(made.out, made.new, measure, values, clips)

@@ -110,7 +110,8 @@ class SampleTable:
         """
         schema = self._select(columns)
         unwanted = None if scope is None else self.left_out(scope)["clip_id"]
-        keys = [*KEYS, *receipts.COLUMNS] if scope and self._taken_down else KEYS
+        joining = KEYS if self.added.keys() & schema.names else ("clip_id", "outcome")
+        keys = [*KEYS, *receipts.COLUMNS] if scope and self._taken_down else joining
         stored = list(dict.fromkeys([*keys, *(name for name in schema.names if name not in self.added)]))
         for rows in self._read_ledger(stored, self.sources.parts if parts is None else parts):
             if unwanted is not None:

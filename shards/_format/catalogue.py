@@ -47,6 +47,7 @@ _LEAST_SHARE = 1 / 32
 INDEX_BLOCKS, LEAST_INDEXED = 4096, 257
 """The blocks in one file of an index, and in the smallest dataset that has one."""
 _AT_ONCE = 8
+_STREAMED_ROWS = 4096
 _NAME = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
 _HEADER = b"faceloom.blocks"
 
@@ -111,6 +112,25 @@ class Catalogue:
             parts = np.repeat(np.array(volume.parts, np.int32), _parse_header(table)["rows"])
             whole = table if "part" in table.column_names else table.append_column("part", [parts])
             yield whole.replace_schema_metadata()
+
+    def stream(self, extract: Extract) -> Iterator[pa.Table]:
+        """Like :meth:`read`, a few rows at a time. For wide rows, fresh memory would cost more than the reading."""
+        for volume in self._list_volumes(extract):
+            done = 0
+            with suppress(pa.ArrowException, OSError, ValueError, KeyError):  # the blocks have the remaining rows
+                options = {"buffer_size": 1 << 16, "pre_buffer": False, "page_checksum_verification": True}
+                with pq.ParquetFile(parquet_source(volume.path), **options) as file:
+                    header = _parse_header(file.schema_arrow.empty_table().select([]))
+                    parts = np.repeat(np.array(volume.parts, np.int32), header["rows"])
+                    for batch in file.iter_batches(_STREAMED_ROWS, use_threads=False):
+                        table = pa.Table.from_batches([batch])  # with pa.table, one column would keep all in memory
+                        yield table.append_column("part", [parts[done : done + len(batch)]])
+                        done += len(batch)
+                if done == len(parts):
+                    continue
+            for part, table in zip(volume.parts, self._make(extract, None, volume.parts), strict=True):
+                yield table.append_column("part", [np.full(len(table), part, np.int32)])[done:]
+                done = max(0, done - len(table))
 
     def read_blocks(
         self,

@@ -23,7 +23,7 @@ from pydantic import Field, StringConstraints
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.lease import Lease
-from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue, Extract, Run, may_have_catalogue
+from faceloom.shards._format.catalogue import Catalogue, Extract, Run, may_have_catalogue
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import writing
 from faceloom.shards._format.record import Record, SealedRecord
@@ -226,15 +226,14 @@ def read_blocks(root: Path, record: MeasureRecord, parts: Sequence[int]) -> list
 
 
 def read_vectors(root: Path, record: MeasureRecord) -> Iterator[pa.Table]:
-    """The rows of all files with their ``part``, a volume at a time. Raises like :func:`read_values`."""
+    """The rows of all files with their ``part``, some at a time. Raises like :func:`read_values`."""
     if may_have_catalogue(root):
         catalogue, _ = _open_catalogue(root, record)
-        yield from catalogue.read(_extract_vectors(record))
+        yield from catalogue.stream(_extract_vectors(record))
         return
-    for first in range(0, len(record.parts), VOLUME_BLOCKS):
-        parts = range(len(record.parts))[first : first + VOLUME_BLOCKS]
-        tables = [_read_file(root, record, part) for part in parts]
-        yield pa.concat_tables(tables).append_column("part", [np.repeat(parts, [*map(len, tables)]).astype(np.int32)])
+    for part in range(len(record.parts)):
+        table = _read_file(root, record, part)
+        yield table.append_column("part", [np.full(len(table), part, np.int32)])
 
 
 def catalogue_measures(root: Path, run: Run, only: MeasureRecord | None = None) -> None:

@@ -130,6 +130,18 @@ def test_extending_and_searching_ask_for_no_old_block(root, samples, add, s3):
     assert s3.count("part-00001") == before, [line for line in s3.lines if "part-00001" in line][before:]
 
 
+def test_a_catalogue_that_breaks_off_only_costs_time(root, add, monkeypatch):
+    def break_off(file, *_, **__):
+        yield from file.read()[:3].to_batches()
+        raise OSError("a page is damaged")
+
+    plain = add(root).search("a hat")
+    (root / "catalogue").mkdir()
+    assert (talks := add(root)).search("a hat") == plain
+    monkeypatch.setattr("pyarrow.parquet.ParquetFile.iter_batches", break_off)
+    assert talks.search("a hat") == plain
+
+
 def test_what_cannot_work_is_refused(root, add, siglip, tmp_path):  # noqa: F811
     for phrase, why in {"a hat": "needs a name", "failure=a": "already", "x=" + "hat " * 9: "shorten it"}.items():
         with pytest.raises(UserError, match=why):
