@@ -54,7 +54,7 @@ def caveats(marks: Sequence[Mark], decisions: Sequence[Decision], samples: int) 
         yield "all marks are from spot checks, which draw at random; the dataset's card has the shares with their intervals"
     elif len(of_samples) < samples:
         yield (
-            f"marks cover {len(of_samples)} of {counted(samples, 'sample')}, and the review page shows doubtful ones first; "
+            f"marks cover {len(of_samples)} of {counted(samples, 'sample')}, and not all were drawn at random; "
             "so the shares below describe the marked clips, not the dataset"
         )
     if len(marks) < _FEW:

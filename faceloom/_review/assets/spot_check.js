@@ -4,7 +4,7 @@
 const grid = { box: byId("pane") }, cutter = { dialog: { open: false } };
 
 const QUESTIONS = {
-  footage: ["Is this footage fit for training?", "It is if a fixed crop could show one person well from start to end: without a cut, a covered face, text or other people. What a crop can leave out does not matter."],
+  footage: ["Is this footage fit for training?", "It is if a fixed crop could show one person, sharp and moving, from start to end: without a cut, a covered face, text or other people. What a crop can leave out does not matter."],
   crop: ["Faceloom kept this. Is the clip fit, as it is cropped?", "This is what training gets."],
 };
 

@@ -172,7 +172,7 @@ class Opening {
     });
     if (!changed) return this.after.replaceChildren(this.tryOthers);
     this.after.replaceChildren(
-      h("strong", {}, `With your thresholds, of ${this.remaining.tell()}`),
+      h("strong", {}, `Now, of ${this.remaining.tell()}`),
       this.contents.tiled ? ` Undecided footage: ${this.remaining.undecided()}.` : " The other figures here do not follow the sliders.");
   }
 }
