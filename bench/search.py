@@ -64,6 +64,9 @@ def _judge(dataset: faceloom.Dataset, labels: Path) -> None:
         found = dataset.search(phrase, columns=["clip_id"], limit=None, scope="stored")
         scores = dict(zip(*found.to_pydict().values(), strict=True))
         yes, no = ([scores[row["clip_id"]] for row in rows if row[phrase] == label] for label in "10")
+        if not yes or not no:
+            print(f"{phrase}: left out, because it needs both labels")
+            continue
         areas.append(np.greater.outer(yes, no).mean())
         print(f"{phrase}: AUC {areas[-1]:.3f}, {len(yes)} with and {len(no)} without")
     print(f"mean AUC {np.mean(areas):.3f}")
