@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.verdicts.figures import Group, average, pool, print_table
+from bench.verdicts.figures import Group, average, judge_order, pool, print_table
 from bench.verdicts.labelling import OURS, Maker, Video, read_makers
 from bench.verdicts.reading import cut_by_scenes, read_build
 from bench.verdicts.scoring import Score, Verdicts, score
@@ -37,7 +37,7 @@ def print_report(scored: Sequence[tuple[Maker, Video, Score]], *, by_video: bool
             ]
     if by_video:
         groups |= {f"{maker.repository}, {video.path}": [(maker.repository, each)] for maker, video, each in tuning}
-    for title, summarise in (("pooled", pool), ("each video alike", average)):
+    for title, summarise in (("pooled", pool), ("each video alike", average), ("the review's order", judge_order)):
         print_table(
             [title, *summarise([])], [[name, *summarise(some).values()] for name, some in groups.items() if some]
         )

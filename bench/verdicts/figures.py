@@ -51,6 +51,17 @@ def average(group: Group) -> dict[str, str]:
     }
 
 
+def judge_order(group: Group) -> dict[str, str]:
+    """Cells by heading: how early the review shows the clips with a fault. Among equals, they count as last."""
+    ordered = sorted((-doubt, is_unfit) for _, each in group for doubt, is_unfit in each.doubts)
+    places, unfit = np.array([each[0] for each in ordered]), np.array([each[1] for each in ordered], bool)
+    earlier = np.sign(places[~unfit] - places[unfit, None])
+    return {
+        "unfit clips in the first quarter": f"{unfit[: len(unfit) // 4].sum()} of {unfit.sum()}",
+        "AUC": f"{(1 + earlier.mean()) / 2:.2f}" if earlier.size else "",
+    }
+
+
 def print_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """In Markdown; nothing without ``rows``."""
     if rows:

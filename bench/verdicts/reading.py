@@ -7,6 +7,8 @@ from pathlib import Path
 import numpy as np
 
 from bench.verdicts.scoring import Delivered, Lost, Verdicts
+from faceloom._review.clips import Clips
+from faceloom.building._overview.run import Overview
 from faceloom.curation._analyse.store import Store, results_in
 from faceloom.curation._analyse.tables import PARTS
 from faceloom.curation._clock import StepClock
@@ -29,6 +31,7 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
     """By source file. No video is decoded: the cuts are found again in the stored analysis, by today's code."""
     config = recorded_config(DatasetRecord.load_complete(dataset).config)
     found, replaced, moves = defaultdict[Path, Verdicts](Verdicts), read_replaced(dataset), Moves(dataset)
+    doubts = _read_doubts(dataset)
     for part, rows in fragments(dataset, COLUMNS):
         index, analysis = read_index(index_path(dataset, part)), BlockAnalysis(dataset, part)
         for row in moves.follow(replaced.without(rows)).to_pylist():
@@ -40,10 +43,16 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
                 span = each["t0_s"], each["t1_s"]
                 if each["outcome"] == "kept":
                     meta = read_field(tar_path(dataset, part), index.entry(each["sample"], "meta.json"))
-                    verdicts.clips.append(Delivered(*span, _read_crop(decode_field("meta.json", meta))))
+                    crop = _read_crop(decode_field("meta.json", meta))
+                    verdicts.clips.append(Delivered(*span, crop, doubts.get(each["sample"], 0.0)))
                 else:
                     verdicts.lost.append(Lost(*span, each["rule"], each["outcome"] == "rejected"))
     return found
+
+
+def _read_doubts(dataset: Path) -> dict[str, float]:
+    clips = Clips(Overview(dataset, stores=False), "")
+    return dict(zip(clips.samples["clip_id"].to_pylist(), clips.doubts.share.tolist(), strict=True))
 
 
 def _read_crop(meta: dict) -> tuple[float, float, float, float]:

@@ -38,11 +38,12 @@ _RULES_OF = {
 
 
 class Delivered(NamedTuple):
-    """A clip, whose ``crop`` is x0, y0, x1, y1 in shares of the frame."""
+    """A clip, whose ``crop`` is x0, y0, x1, y1 in shares of the frame. The review sorts by its ``doubt``."""
 
     t0_s: float
     t1_s: float
     crop: tuple[float, float, float, float] = (0, 0, 1, 1)
+    doubt: float = 0.0
 
 
 class Lost(NamedTuple):
@@ -85,6 +86,8 @@ class Score:
     false_cuts: int
     jump_cuts: int
     found_jump_cuts: int
+    doubts: list[tuple[float, bool]]
+    """For each clip, its doubt and whether it has a fault."""
 
 
 def score(video: Video, verdicts: Verdicts) -> Score:
@@ -119,6 +122,7 @@ def score(video: Video, verdicts: Verdicts) -> Score:
         false_cuts=sum(inner[line.locate(at)] for at in apart_s),
         jump_cuts=len(jumps_s),
         found_jump_cuts=sum((np.abs(found_s - at) <= _SLACK_S).any() for at in jumps_s),
+        doubts=[(clip.doubt, bool(found)) for clip, found in judged],
     )
 
 
