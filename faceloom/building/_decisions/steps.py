@@ -45,7 +45,8 @@ def bring_decisions(dataset: Path, earlier: Path | None) -> list[str]:
             write_decisions(dataset, merged(own, theirs, new))
     except UserError as error:
         raise UserError(f"the new decisions of {earlier} cannot be taken over: {error}") from None
-    return [*lines, f"took over {counted(len(new), 'decision', grouped=True)} from {earlier}"]
+    count = sum(each.action != "check" for each in new)
+    return [*lines, f"took over {counted(count, 'decision', grouped=True)} from {earlier}"] if count else lines
 
 
 def expect_footage(dataset: Path) -> None:
