@@ -53,7 +53,6 @@ class _Search(NamedTuple):
 _SEARCHES = {
     "text": _Search(overlay_search, "find_laid_text"),
     "shapes": _Search(overlay_search, "find_graphics"),
-    "new colours": _Search(overlay_search, "find_new_colours"),
     "strips": _Search(overlay_search, "find_strips"),
     "pop-ups": _Search(footage, "find_pop_ups", OVERLAYS.name, lambda *_: Overlays([], [])),
     "emblems": _Search(EmblemFinder, "emblems", EMBLEMS.name, lambda _: Overlays([], [])),
@@ -114,7 +113,6 @@ def _remembering() -> Iterator[None]:
             remember(OverlaySearch, "find_lines", lambda _, views: id(views)),
             remember(overlay_search, "find_laid_text", lambda views, *_: id(views)),
             remember(overlay_search, "find_graphics", id),
-            remember(overlay_search, "find_new_colours", id),
             remember(footage, "dark_foreground", lambda frame, faces: digest([frame[::16, ::16], faces]), same),
             remember(footage, "SharedReader", lambda probed, *limits: (probed.pts_s[0], *limits), same),
         ):

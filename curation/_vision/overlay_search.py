@@ -53,7 +53,7 @@ class OverlaySearch:
     ) -> Overlays:
         """The overlays in a shot's ``frames`` (uint8 RGB ``[H, W, 3]``), the likeliest first. ``faces`` are in source px.
 
-        A ``probe`` may refute a graphic that seems sure.
+        A ``probe`` may refute a graphic that seems sure. It also replaces the search for new colours.
         """
         # An overlay may come just after the view before its first, and stay until the view after its last.
         bounds_s = np.concatenate([times_s[:1], times_s, times_s[-1:]]).tolist()
@@ -63,7 +63,8 @@ class OverlaySearch:
             zones = []
             text = [*find_laid_text(views, self.find_lines(views), self._fitted)]
             graphics = _confirm_graphics(views, text, probe) if probe else find_graphics(views)
-            for mark in _join([*text, *graphics, *find_new_colours(views)]):
+            colours = () if probe else find_new_colours(views)
+            for mark in _join([*text, *graphics, *colours]):
                 span_s = bounds_s[start + mark.first], bounds_s[start + mark.last + 2]
                 box, zone, halo = (scale_box(_grow(mark.box, share * short), scale) for share in (0, _OUTLINE, _HALO))
                 kind = sure if mark.chance >= SURE else likely if mark.chance >= LIKELY else possible

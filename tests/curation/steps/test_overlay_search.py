@@ -11,6 +11,7 @@ from faceloom.curation._vision.laid_text import Cues
 from faceloom.curation._vision.lettering import _place, follow_lettering
 from faceloom.curation._vision.overlay_search import OverlaySearch
 from faceloom.curation._vision.overlays import overlays_of
+from faceloom.curation._vision.patches import PatchProbe
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import model_path
@@ -25,7 +26,7 @@ def search(task_file):
         *(model_path(name, "a test") for name in ("text_detection", "selfie_segmentation")), weights=WeightsConfig()
     )
     found._mask_people = lambda _: np.zeros((8, 8), np.float32)  # the room is empty
-    return lambda frames: found.find(frames, np.arange(len(frames)) / 2, [[FACE]] * len(frames))
+    return lambda frames, *probe: found.find(frames, np.arange(len(frames)) / 2, [[FACE]] * len(frames), *probe)
 
 
 def draw_room():
@@ -87,11 +88,12 @@ def test_a_sticker_that_comes_and_goes_late_in_a_shot_is_sure_for_that_time(sear
     assert find_times(search(frames).sure, STICKER) == (8, 10.5)
 
 
-def test_a_sticker_that_bounces_is_doubtful(search):
+def test_a_sticker_that_bounces_is_doubtful_or_left_to_the_probe(search):
     frames = film(draw_room(), 6)
     for at in (2, 3):
         stick(frames[at], 4 * at - 10)
     assert find_times(search(frames).doubtful, STICKER) == (0.5, 2)
+    assert not find_times(search(frames, PatchProbe(WeightsConfig())).doubtful, STICKER)
 
 
 def test_a_brief_caption_is_sure_and_its_place_stays_doubtful(search):
