@@ -3,12 +3,13 @@
 import hashlib
 import tarfile
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from scipy.stats import binom
 
 from bench.verdicts import __main__ as command
-from bench.verdicts.figures import average, pool
+from bench.verdicts.figures import average, judge_order, pool
 from bench.verdicts.labelling import OURS, Video, read_makers
 from bench.verdicts.reading import read_build
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
@@ -51,6 +52,12 @@ def test_brief_faults_add_up_and_some_are_always_plain(first, second, plain):
     video = Video(path="", sha256="", spans=[[0, 0.6, first], [0.6, 3, "usable"], [3, 3.6, second]])
     scored = score(video, Verdicts([Delivered(0, 3.6)]))
     assert (scored.plain, scored.marginal) == (plain, 1 - plain)
+
+
+def test_the_order_is_judged_by_its_first_quarter_and_by_pairs():
+    doubts = [(0.9, True), (0.8, False), (0.8, True), *[(0.1, False)] * 5]
+    cells = judge_order([("maker", SimpleNamespace(doubts=doubts))])
+    assert [*cells.values()] == ["1 of 2", f"{11.5 / 12:.2f}"]
 
 
 def test_a_frame_that_is_lost_at_a_true_cut_has_a_true_reason():

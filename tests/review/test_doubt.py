@@ -28,6 +28,10 @@ def test_a_value_that_reads_like_its_limit_is_not_said_twice():
     assert doubts.words(2)[1] == "upscale is at its limit, 1.33"
 
 
+def test_an_enlargement_that_the_search_for_a_crop_chose_is_no_doubt():
+    assert not Doubts.of({"upscale": np.array([1, 1, 1.5])}, 3, Recipe().settings()).share.any()
+
+
 def test_a_build_doubts_a_poor_picture_but_not_by_a_rule_that_is_off():
     statistics = {
         "picture_blur_px": np.array([3.1, 1, 1]),

@@ -15,6 +15,8 @@ from faceloom.curation.rules.table import Rule, rules_under
 
 # A shot that is just long enough is no worse than a long one.
 _OF_LENGTH = ["too_short", "no_face", "second_face", "face_lost", "shot_too_short", "second_face_in_shot", "no_window"]
+# The search for a crop goes up to these limits on purpose.
+_OF_FRAMING = ["upscale", "padding", "head_cut_off", "off_centre"]
 _WORTH_SAYING = 0.5
 
 Floats = NDArray[np.float64]
@@ -79,4 +81,5 @@ def narrowness(stretches: pa.Table) -> Floats:
 def _rules(config: CurationConfig) -> list[Rule]:
     off = [] if config.quality.min_sharpness else ["blurred"]
     off += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
+    off += _OF_FRAMING if config.crop.search else []
     return [rule for rule in rules_under(config) if rule.name not in _OF_LENGTH + off]

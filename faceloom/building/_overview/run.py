@@ -34,7 +34,7 @@ logger = getLogger("faceloom.overview")
 
 LEAST_SAMPLES, MOST_SAMPLES = 50_000, 10_000_000
 """Fewer are read quickly enough. More cannot be reviewed."""
-_REVISION = 1
+_REVISION = 2
 """Raise it when a table gets another form or other values."""
 _SAMPLE_BYTES = 800
 
