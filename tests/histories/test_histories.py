@@ -17,16 +17,20 @@ from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
+import numpy as np
 import pytest
 from hypothesis import HealthCheck, Phase, note, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import faceloom
+from faceloom.curation.audit._drawing import draw_check
 from faceloom.curation.exports._packing import contents, tars, volumes
 from faceloom.errors import UserError
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format import storage
 from faceloom.shards._format.clip_shards import find_clip_shards
+from faceloom.shards._format.decisions import Answer, Decision, append_decisions
 from faceloom.shards.cache import ShardCache
 from faceloom.storage.location import location
 from tests.histories.studio import (
@@ -175,6 +179,7 @@ class History(RuleBasedStateMachine):
             self.choose_person: whole,
             self.cut_stills: whole,
             self.add_search: videos,
+            self.spot_check: self.model.list_samples() and videos,
             self.build_anew: whole,
             self.repack: self.model.list_samples() and videos,
             self.hold_out: len({each[0] in OF_STRANGER for each in self.model.list_samples()}) > 1 and videos,
@@ -278,6 +283,18 @@ class History(RuleBasedStateMachine):
     def add_search(self, video):
         self.model.sought = video.takes[0]
         self.carry_out(lambda: self.succeed("add", "search", "--phrase", f"it={self.model.sought}"))
+
+    def spot_check(self, _):
+        """It draws all that training gets, and its marks change nothing."""
+        lines = draw_check(SampleTable(self.studio.dataset), len(TAKES), np.random.default_rng(0))
+        clips, takes = [line for line in lines if line.of == "clip"], self.studio.takes()
+        assert sorted(takes[line.places[0].sample] for line in clips) == [each[0] for each in self.model.list_samples()]
+        marks = (
+            Decision(action="check", of="clip", places=line.places, check=Answer(question=line.id, mark="unfit"))
+            for line in clips
+        )
+        append_decisions(self.studio.dataset, [*lines, *marks])
+        self.build()
 
     def check_samples(self, dataset=None):
         assert self.studio.trained("licence", dataset=dataset) == self.model.list_samples()
