@@ -4,13 +4,13 @@ import re
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
+import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, NonNegativeInt
 
 from faceloom._review.actions import MOST_AT_ONCE, save
 from faceloom._review.listing import Query
 from faceloom._review.state import State
 from faceloom.errors import UserError
-from faceloom.shards._format.chunks import pick_rows
 from faceloom.shards._format.decisions import MOST_CHARACTERS, Decision, Place, Scope
 from faceloom.shards._format.places import Rows, place_of
 from faceloom.shards._format.stills import place_of_still
@@ -77,7 +77,7 @@ def _choose(state: State, batch: Batch, listed: Rows | None) -> list[int]:
 def _find_places(state: State, of: Scope, rows: list[int]) -> list[Place]:
     if of == "still":
         return [place_of_still(state.stills.kept[row]) for row in rows]
-    return [place_of(each, each["clip_id"]) for each in pick_rows(state.clips.samples, rows).to_pylist()]
+    return [place_of(each, each["clip_id"]) for each in state.clips.samples.take(np.array(rows, np.intp)).to_pylist()]
 
 
 def _replace(state: State, batch: Batch, rows: list[int]) -> dict[int, tuple[str, str]]:

@@ -13,7 +13,6 @@ from faceloom._review.columns import MOST_CONDITIONS
 from faceloom._review.listing import Query, column_of
 from faceloom._review.state import DROPPED, KEPT, LEFT_OUT, NEW, STATUSES, State
 from faceloom.curation._time.words import clock, label, reason
-from faceloom.shards._format.chunks import pick_rows
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.places import Rows, place_of
 from faceloom.shards._format.verdicts import tell_doubt
@@ -67,7 +66,7 @@ def cards(state: State, query: Query, rows: Rows) -> list[Card]:
     state.clips.texts.fetch(rows.tolist())
     if state.exported:
         state.exported.rows.fetch(rows[state.exported.listed[rows]].tolist())
-    samples = pick_rows(state.clips.samples, rows)
+    samples = state.clips.samples.take(rows)
     lanes = state.people.find_lanes(samples["track"]).tolist()
     found = [_clip(state, *each) for each in zip(rows.tolist(), samples.to_pylist(), lanes, strict=True)]
     if query.is_search:

@@ -10,7 +10,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.shards._format.chunks import pick_rows
 from faceloom.shards._format.decisions import Place
 from faceloom.shards._format.ledger_reading import read_parts
 from faceloom.shards._format.storage import part_tables
@@ -105,7 +104,7 @@ class Places:
         if faces.null_count:
             self._faces = np.full((len(rows), 2, 2), np.nan, np.float32)
             self._faces[np.asarray(faces.is_valid())] = known
-        self._ids = rows.select(["clip_id"]) if "clip_id" in rows.column_names else None
+        self._ids = _as_array(rows["clip_id"]) if "clip_id" in rows.column_names else None
         self._keys, self._lists = rows.select(["dataset", "source_key"]), pa.array([], pa.list_(pa.int64()))
         self._numbers: dict[tuple[str, str], int] = {}
         self._indexed: set[str] | None = set()
@@ -161,8 +160,7 @@ class Places:
         return self._numbers.get((place.dataset, place.source))
 
     def _index(self, rows: Rows) -> None:
-        named = self._keys if len(rows) == len(self._keys) else pick_rows(self._keys, rows)
-        named = named.append_column("row", pa.array(rows, pa.int64()))
+        named = self._keys.take(rows).append_column("row", pa.array(rows, pa.int64()))
         grouped = named.group_by(["dataset", "source_key"], use_threads=False).aggregate([("row", "list")])
         keys = zip(grouped["dataset"].to_pylist(), grouped["source_key"].to_pylist(), strict=True)
         self._numbers |= {key: number for number, key in enumerate(keys, len(self._lists))}
@@ -181,7 +179,7 @@ class Places:
             return np.zeros(0, np.intp)
         if number not in self._named:
             rows, named = self._lists[number].values, dict[str, list[int]]()
-            for row, name in zip(rows.to_pylist(), pick_rows(self._ids, rows)[0].to_pylist(), strict=True):
+            for row, name in zip(rows.to_pylist(), self._ids.take(rows).to_pylist(), strict=True):
                 named.setdefault(name, []).append(row)
             self._named[number] = named
         return np.array(self._named[number].get(sample, ()), np.intp)

@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards._format.chunks import pick_rows
 from faceloom.shards._format.cuts import read_cut_samples
 from faceloom.shards._format.decisions import IN_DOUBT, Decision, Place, in_force, read_decisions
 from faceloom.shards._format.ledger_columns import CUT
@@ -261,7 +260,7 @@ class Judge:
         lanes = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
         persons = dict(zip(lanes["track"].to_pylist(), lanes["person"].to_pylist(), strict=True))
         rows = np.flatnonzero(pc.is_in(self._samples["track"], tracks))
-        for row, track in zip(rows.tolist(), pick_rows(self._samples, rows)["track"].to_pylist(), strict=True):
+        for row, track in zip(rows.tolist(), self._samples["track"].take(rows).to_pylist(), strict=True):
             if persons[track] in found:
                 found[persons[track]].append(row)
         self._of_people |= found

@@ -38,6 +38,5 @@ def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
 def sort_rows(rows: pa.Table, key: pa.Array | None, *, reverse: bool = False) -> Rows:
     """The numbers of ``rows``, by ``key`` and then by their place in the footage. Those without a value come last."""
     keys = rows.select(_BY_TIME) if key is None else rows.select(_BY_TIME).add_column(0, "key", key)
-    keys = keys.combine_chunks()  # chunks sort more slowly
     direction = "descending" if reverse else "ascending"
     return np.asarray(pc.sort_indices(keys, [(name, direction) for name in keys.column_names]), np.intp)

@@ -56,14 +56,14 @@ class Overview:
         self._dataset, self._stores, self._count = dataset, stores, count
 
     def read_samples(self) -> pa.Table:
-        """All stored ``SAMPLES``. Texts stay in chunks, because joining them would delay the first page."""
+        """All stored ``SAMPLES``, each column in one piece."""
 
-        def read(names: list[str]) -> list[pa.Array | pa.ChunkedArray]:
+        def read(names: list[str]) -> list[pa.Array]:
             columns = pa.concat_tables(read_places(self._dataset, self.table.sources.parts, names)).columns
-            return [each if self.is_large and each.type == pa.string() else each.combine_chunks() for each in columns]
+            return [columns.pop(0).combine_chunks() for _ in names]  # one by one, so that each frees its memory
 
         # This is the longest step before the first page, so two threads share the columns.
-        shares = [SAMPLES.names[:5], SAMPLES.names[5:]] if self.is_large else [SAMPLES.names]
+        shares = [SAMPLES.names[:4], SAMPLES.names[4:]] if self.is_large else [SAMPLES.names]
         with ThreadPoolExecutor() as pool:
             reads = [pool.submit(copy_context().run, read, names) for names in shares]
         samples = pa.table([column for each in reads for column in each.result()], SAMPLES)
