@@ -16,7 +16,7 @@ OF_DOUBTS = ("share", "rule", "value", "threshold")
 def rank_samples(table: SampleTable, samples: pa.Table) -> pa.Table:
     """For each of the stored ``samples`` that is neither replaced nor taken down, its ``row`` there and its :class:`Doubts`.
 
-    The column ``order`` has the rows of this table, the most doubtful first.
+    The column ``order`` has the rows of this table, the nearest to a limit first.
     """
     config, ids, count = recorded_config(table.record.config), [], 0
     known = {name: np.empty(len(samples)) for name in sorted(statistics_of(config).intersection(table.schema.names))}
