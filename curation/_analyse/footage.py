@@ -229,7 +229,7 @@ class Footage:
         faces = [[face.box for face in present] for present in looks.faces]
         refits = self._config.weights.hash_refits("laid_text")
         if probes := _probes(self._config):
-            refits += ["veto", 2, *self._config.weights.hash_refits("patches")]
+            refits += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         thorough = ["thorough", 3, *refits] if self._config.overlays.thorough else []  # 3: the revision of that search
 
         def find() -> Overlays:
