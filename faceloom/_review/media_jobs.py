@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from faceloom._review.stamps import version_in
-from faceloom.shards._format.remote_files import list_entries
+from faceloom.shards._format.remote_files import list_entries, version_in
 from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 

@@ -1,20 +1,14 @@
 """Tells whether files and folders have changed, on a disk or behind a URL."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from faceloom.shards._format.measures import MEASURES_FOLDER, RECORD_NAME
-from faceloom.shards._format.remote_files import list_entries
+from faceloom.shards._format.remote_files import list_entries, version_in
 from faceloom.storage.location import is_remote
 
 _RELIST_S = 60.0
-_VERSION = ("size", "ETag", "etag", "mtime", "last_modified", "updated", "created")
-
-
-def version_in(entry: Mapping[str, object]) -> tuple[object, ...]:
-    """What changes with a remote file, of all that its storage says of it."""
-    return tuple(map(entry.get, _VERSION))
 
 
 def _read_local(path: Path) -> object:

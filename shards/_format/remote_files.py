@@ -1,6 +1,6 @@
 """Lists, copies and deletes remote files with few requests. The methods of a remote path first ask what is there."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -11,6 +11,13 @@ from faceloom.storage import transfers
 
 _ON_DISK = Semaphore(4)
 """Limits the copies in the scratch folder, each of which may be a tar."""
+
+_VERSION = ("size", "ETag", "etag", "mtime", "last_modified", "updated", "created")
+
+
+def version_in(entry: Mapping[str, object]) -> tuple[object, ...]:
+    """What changes with a remote file, of all that its storage says of it."""
+    return tuple(map(entry.get, _VERSION))
 
 
 def list_entries(folder: Path) -> dict[str, dict[str, Any]]:
