@@ -6,17 +6,19 @@ from pathlib import Path
 import pyarrow.compute as pc
 
 from faceloom.host._plural import counted
+from faceloom.shards._format.people import read_people
 from faceloom.shards._format.photos import PHOTO_S
 from faceloom.shards._format.replaced import read_replaced
-from faceloom.shards._format.sides import add_sides, read_sides
+from faceloom.shards._format.sides import add_sides, hash_ids, read_sides
+from faceloom.shards._people.overwritten import COLUMNS, find_overwritten
 
 
 def sort_people(dataset: Path, command: str, reused: Path | None) -> list[str]:
     """Find the people in ``dataset``, if its settings ask for that. Returns a line if there are any."""
     from faceloom.shards._people.run import find_people  # imports SciPy
 
-    if reused is not None and len(sides := read_sides(reused)):
-        add_sides(dataset, sides, command)  # people inherit their sides with their ids
+    if reused is not None:
+        _inherit_sides(dataset, reused, command)
     columns = ["clip_id", "person", "track", "t1_s"]
     people = read_replaced(dataset).without(find_people(dataset, command, reused, columns))
     if not len(people):
@@ -26,3 +28,11 @@ def sort_people(dataset: Path, command: str, reused: Path | None) -> list[str]:
         sampled = people["person"].filter(people["track"].is_valid())
         found += f", {len(sampled.unique()):,} with samples"
     return [f"found {found}; to list them: faceloom people {shlex.quote(str(dataset))}"]
+
+
+def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:
+    """People inherit their sides with their ids."""
+    if len(sides := read_sides(reused)):
+        people = read_people(reused, [*COLUMNS, "track"])
+        gone = hash_ids(people["track"].filter(find_overwritten(reused, people)).combine_chunks())
+        add_sides(dataset, sides.filter(pc.invert(pc.is_in(sides["key"], gone))), command)

@@ -42,6 +42,7 @@ from faceloom.shards._people.grouping import add_to_people, sort_into_people
 from faceloom.shards._people.ids import give_ids
 from faceloom.shards._people.index import Ints
 from faceloom.shards._people.lanes import LANES_EXTRACT, Lanes, read_lanes, slice_rows
+from faceloom.shards._people.overwritten import find_overwritten
 from faceloom.shards._people.parting import part_groups
 from faceloom.shards._people.reviewing import relinked, reviewed, shows
 from faceloom.shards._people.writing import changing_people
@@ -115,7 +116,7 @@ def _make_update(
         del lanes
         earlier = _earlier(before)
         if reused is not None:  # behind its own, which count first
-            earlier = pa.concat_tables([earlier, _earlier(read_people(reused))])
+            earlier = pa.concat_tables([earlier, _read_inherited(reused)])
         people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
         people = _without_lost(root, record, people)
     people = reviewed(people, read_decisions(root))
@@ -159,6 +160,12 @@ def _without_lost(root: Path, record: DatasetRecord, people: pa.Table) -> pa.Tab
 def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:
     finds = record.config.get("people", {}).get("find") and not record.repacked
     return bool(finds) and base_of(people) != record.checksum
+
+
+def _read_inherited(reused: Path) -> pa.Table:
+    """An overwritten lane passes its person's id to nobody, but the id stays taken."""
+    people = read_people(reused)
+    return with_columns(_earlier(people), lane_id=null_where(find_overwritten(reused, people), people["lane_id"]))
 
 
 def _earlier(people: pa.Table) -> pa.Table:

@@ -6,6 +6,7 @@ import pytest
 
 from faceloom._review.state import State
 from faceloom.errors import UserError
+from tests.histories.studio import takes_below
 from tests.histories.test_repair import lasting, plain
 
 
@@ -129,3 +130,21 @@ def test_an_inherited_drop_spares_other_footage_that_gets_the_id_of_its_sample(s
     assert update(studio, reuse=old) == plain(4)
     studio.put("a", 2)
     assert update(studio) == plain(2, 4)
+
+
+def test_a_second_cut_gives_a_stranger_in_an_overwritten_file_nobody_elses_id_or_side(studio, tmp_path):
+    def hold_out(name):
+        (tmp_path / name).mkdir()
+        studio.run("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", tmp_path / name / "it")
+        return takes_below(tmp_path / name / "it-held-out")
+
+    for name, take in (("a", 0), ("b", 2), ("c", 4)):
+        studio.put(name, take, take + 1)
+    studio.build()
+    assert hold_out("first") == {2, 3}
+    studio.put("a", 6, 7)
+    studio.build()
+    people, old, studio.out = studio.trained("person"), studio.out, tmp_path / "second"
+    studio.build(reuse=old)
+    assert studio.trained("person") == people
+    assert hold_out("next") == {2, 3, 6, 7}
