@@ -23,4 +23,4 @@ def find_overwritten(root: Path, people: pa.Table) -> NDArray[np.bool_]:
     texts = (people[name].cast(pa.large_string()) for name in COLUMNS[1:])
     seen = pc.binary_join_element_wise(*texts, pa.scalar("\0", pa.large_string()))
     stays = pc.or_(pc.is_in(seen, seen.filter(~is_replaced)), pc.is_in(people["clip_id"], replaced.unlisted_ids))
-    return is_replaced & ~np.asarray(stays, bool)
+    return np.asarray(pc.and_not(is_replaced, stays), bool)
