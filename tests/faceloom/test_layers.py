@@ -10,6 +10,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/architecture.md").read_text("utf-8")
 ROOMS = ("landmarks", "shards", "curation", "training", "evaluation", "animation")
+TASKS = ("building", "_opening", "_review")
 SHARED = ("host", "inputs", "page", "runtime", "storage", "weights")
 
 
@@ -17,7 +18,7 @@ def table(heading: str) -> dict[str, set[str]]:
     """Folder → folders that it may import, of the table below ``heading``."""
     rows = re.findall(r"^\| `([\w/]+)/` \|.*\|([^|]*)\|$", PAGE.split(heading, 1)[1].split("\n\n", 2)[1], re.M)
     assert rows
-    return {folder: set(re.findall(r"`(\w+)`", allowed)) for folder, allowed in rows}
+    return {folder: set(re.findall(r"`([\w/]+)`", allowed)) for folder, allowed in rows}
 
 
 def imported(folder: Path) -> dict[str, set[str]]:
@@ -33,11 +34,11 @@ def imported(folder: Path) -> dict[str, set[str]]:
     return found
 
 
-@pytest.mark.parametrize("room", ROOMS)
+@pytest.mark.parametrize("room", [*ROOMS, *(f"faceloom/{task}" for task in TASKS)])
 def test_a_package_imports_only_those_it_may(room):
-    allowed = table("import as `faceloom.curation`")[room] | {room}
+    allowed = {name.removeprefix("faceloom/") for name in table("import as `faceloom.curation`")[room] | {room}}
     for file, modules in imported(ROOT / room).items():
-        rooms = {module.partition("/")[0] for module in modules} & {*ROOMS}
+        rooms = {module.partition("/")[0] for module in modules} & {*ROOMS, *TASKS}
         assert rooms <= allowed, f"{file} imports {', '.join(sorted(rooms - allowed))}"
 
 
