@@ -1,4 +1,4 @@
-"""``explain`` and ``what-if`` read a few blocks of many."""
+"""``explain``, ``what-if`` and a spot check read a few blocks of many."""
 
 import shutil
 
@@ -9,6 +9,7 @@ import pytest
 
 from bench.scale_audit import write
 from faceloom.curation._reselect import drawing
+from faceloom.curation.audit._drawing import draw_check
 from faceloom.curation.audit.explain import explain
 from faceloom.errors import UserError
 from faceloom.shards._contents.table import SampleTable
@@ -17,9 +18,11 @@ from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.left_out import REPLACED, reasons_of
 from faceloom.shards._format.places import read_samples
+from faceloom.shards._format.sample_places import EXTRACTS
 from faceloom.shards._people.run import find_people
 from faceloom.shards._removing.takedown import Request
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord, ManifestSummary
+from faceloom.storage.location import location
 from tests.curation.large_ledgers import write_fragments
 from tests.shards.decided import decide
 from tests.shards.embedded import embedded_dataset
@@ -51,6 +54,19 @@ def test_only_the_files_of_the_index_add_requests(tmp_path, s3, run):
             counts.append(len(s3.lines) - blocks // catalogue.INDEX_BLOCKS)
     assert counts[:2] == counts[2:]
     assert max(counts) <= 40
+
+
+def test_further_blocks_of_a_volume_add_no_request_to_a_spot_check(tmp_path, s3, monkeypatch):
+    monkeypatch.setattr(catalogue, "VOLUME_BLOCKS", 8)
+    counts = []
+    for blocks in (3, 8):
+        write(tmp_path / str(blocks), blocks, 10 * blocks)
+        Catalogue(root := tmp_path / f"{blocks}/dataset").update(EXTRACTS)
+        remote = location(s3.put_folder(root, f"set{blocks}"))
+        s3.lines.clear()
+        assert draw_check(SampleTable(remote), 20, np.random.default_rng(0))[0].check.moments == 10
+        counts.append(len(s3.lines))
+    assert 0 < counts[0] == counts[1] <= 40
 
 
 def test_reasons_are_those_of_the_whole_table(tmp_path):
