@@ -129,7 +129,8 @@ def write(
         audio = None
         if sound is not None:
             layout = {1: "mono", 2: "stereo", 6: "5.1"}[len(sound)]
-            audio = container.add_stream(sound_codec, rate=sound_rate, layout=layout)
+            coder = {"aac_coder": "twoloop"} if sound_codec == "aac" else {}  # FFmpeg 9.1's default can hang
+            audio = container.add_stream(sound_codec, sound_rate, coder, layout=layout)
         for i, pixels in enumerate(frames):
             frame = (picture or _picture)(np.ascontiguousarray(pixels))
             frame.pts, frame.time_base = (i if times is None else times[i]), base

@@ -122,7 +122,8 @@ class Mp4Writer:
         if len(self._pending):
             layout = "mono" if len(self._pending) == 1 else "stereo"
             self._audio = self._container.add_stream("aac", rate=sound_rate, layout=layout)
-            self._audio.codec_context.options = {"aac_coder": "fast"} if quick else {}
+            # FFmpeg 9.1 has another default than twoloop, and it can loop forever where a voice follows silence.
+            self._audio.codec_context.options = {"aac_coder": "fast" if quick else "twoloop"}
             self._audio.codec_context.flags |= av.codec.context.Flags.bitexact
 
     def add(self, pixels: np.ndarray | av.VideoFrame) -> None:

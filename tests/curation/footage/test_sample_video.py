@@ -94,6 +94,13 @@ def test_sound_of_a_sample_starts_with_its_first_frame(tmp_path: Path) -> None:
     assert first_click_s(sound) == pytest.approx(1.25, abs=0.01)
 
 
+def test_the_aac_coder_does_not_change_with_the_default_of_ffmpeg(tmp_path: Path) -> None:
+    sound = clicks(40 / 12, [1.25])
+    (ours := tmp_path / "sample.mp4").write_bytes(encode_sample(FRAMES, 12, sound, CONFIG))
+    twoloop = write(tmp_path / "x.mp4", FRAMES, rate=12, sound=sound)
+    np.testing.assert_array_equal(*(read_sound(str(path), 0, 3) for path in (ours, twoloop)))
+
+
 SOUNDTRACKS = {
     "aac": ("x.mp4", {}),
     "aac at 44.1 kHz": ("x.mp4", {"sound_rate": 44_100}),
