@@ -96,5 +96,5 @@ def _compare(a: np.ndarray, b: np.ndarray) -> np.ndarray:
 
 
 def _average(values: np.ndarray, length: int) -> np.ndarray:
-    sums = np.append(0.0, values).cumsum()
+    sums = np.concatenate([np.zeros(1), values], dtype=np.float64).cumsum()
     return np.asarray((sums[length:] - sums[:-length]) / length)
