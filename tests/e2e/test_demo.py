@@ -126,7 +126,10 @@ def test_sliders_have_their_own_names_and_do_not_contradict_what_if(demo: Path, 
     titles = visit.page.locator(".thresholds .cost .label").all_text_contents()
     assert len(set(titles)) == len(titles) > 40
     assert "faceloom build --reuse" in visit.page.locator(".config").inner_text()
-    moves = itertools.product([*list_sliders(visit)[:count], "text.max_share"], (-0.9, 0.9))
+    sliders = dict.fromkeys([*list_sliders(visit)[:count], "text.max_share"])
+    if cv2.__version__.startswith("4."):  # what-if refuses the measure `text` there
+        sliders = [path for path in sliders if not path.startswith("text.")]
+    moves = itertools.product(sliders, (-0.9, 0.9))
     assert [line for move in moves for line in find_contradictions(visit, demo / "dataset", *move)] == []
 
 

@@ -101,8 +101,9 @@ def find_embedded(folder):
 
 
 def _read_tables(folder):
-    files = (file for file in files_below(folder) if file.suffix == ".parquet")
-    return (pq.ParquetFile(pa.BufferReader(file.read_bytes())).read() for file in files)
+    paths = (path for path in files_below(folder) if path.suffix == ".parquet")
+    files = (pq.ParquetFile(pa.BufferReader(path.read_bytes())) for path in paths)
+    return (file.read() for file in files if file.num_row_groups)  # pyarrow 18 cannot read the others
 
 
 def takes_below(folder, suffix=""):

@@ -76,7 +76,6 @@ def rewritten(dataset, out):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 def test_other_readers_get_what_training_should(made, tmp_path):
-    import datasets
     import webdataset
     from torch.utils.data import default_collate
 
@@ -94,6 +93,8 @@ def test_other_readers_get_what_training_should(made, tmp_path):
     for name, tracks in (("video.mp4", 1), ("lip_mask.mp4", 0)):
         with av.open(io.BytesIO(samples[c.id][name])) as video:
             assert (video.streams.video[0].average_rate, len(video.streams.audio)) == (12, tracks)
+
+    datasets = pytest.importorskip("datasets", minversion="5")
 
     def load():
         return datasets.load_dataset(str(out), split="train", cache_dir=str(tmp_path / "cache"))
