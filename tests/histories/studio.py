@@ -97,7 +97,9 @@ def read_texts(folder):
 def find_embedded(folder):
     """For each embedding in any table, whether it is the stranger's."""
     columns = (table["embedding"] for table in _read_tables(folder) if "embedding" in table.column_names)
-    return {bool(each.max() <= 0) for column in columns for each in column.drop_null().to_numpy() if len(each)}
+    cells = (each for column in columns for each in column.drop_null().to_numpy() if len(each))
+    vectors = (np.frombuffer(each, "<f2") if isinstance(each, bytes) else each for each in cells)  # as in the catalogue
+    return {bool(each.max() <= 0) for each in vectors}
 
 
 def _read_tables(folder):
