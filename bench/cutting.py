@@ -9,7 +9,7 @@ processes, Ray's among them. FFmpeg's decoders and encoders have one thread, lik
 Ratios are per delivered second: of exported clips, or of the dataset's samples.
 
 - *Before* is the same build with the code of another checkout, in this environment. With several ``--rounds``, the two
-  take turns to go first, and a last line has the median of their ratios.
+  take turns to go first, and a last line has the median of their ratios. Older checkouts need ``pi-heif``.
 - The *script* runs PySceneDetect's command for each video, and ``ffmpeg`` for each clip that the build delivered: the same
   time, crop, size and rate. It runs with the build's settings of x264, and with x264's default preset at the same picture
   quality. It makes no landmarks, flow or tokens.
@@ -53,7 +53,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         folder, footage = given.keep or Path(scratch) / "work", given.footage
         folder.mkdir(parents=True)
-        if footage.is_file():
+        if is_looped := footage.is_file():
             write_cycle(footage, folder / "cycle.mp4", LINES)
             repeat(folder / "cycle.mp4", footage := folder / "talk.mp4", 60 * (given.minutes or 10.0))
         checkouts = {"build": Path(__file__).parents[1], "before": given.before}
@@ -61,7 +61,7 @@ def main() -> None:
         for left in reversed(range(given.rounds)):
             (out := folder / f"round_{given.rounds - left}" if left else folder).mkdir(exist_ok=True)
             builds = {
-                name: Built.by(checkouts[name], footage, out / name, options + _keep_loops(checkouts[name]))
+                name: Built.by(checkouts[name], footage, out / name, options + _keep_loops(checkouts[name]) * is_looped)
                 for name in order
             }
             order.reverse()
