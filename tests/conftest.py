@@ -29,9 +29,7 @@ os.environ.setdefault("USERS_HF_HUB_CACHE", os.environ.get("HF_HUB_CACHE", ""))
 # What the Hugging Face cache of this machine holds must make no difference either.
 os.environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "", "PIP_CONFIG_FILE": os.devnull}
 os.environ |= {"FACELOOM_THIRD_PARTY_MODELS": "only"}  # so that no test asks the makers' servers
-os.environ |= {"HF_HUB_OFFLINE": "1", "HF_HUB_CACHE": "/dev/null/hub"}
-# `faceloom app` sets this for good. The process that tests it would then differ from the fork server, and get no forks.
-os.environ |= {"HF_HUB_DISABLE_TELEMETRY": "1"}
+os.environ |= {"HF_HUB_OFFLINE": "1", "HF_HUB_CACHE": "/dev/null/hub", "HF_HUB_DISABLE_TELEMETRY": "1"}
 
 # With these, Typer and Rich would colour what the tests read.
 for _name in ("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS"):

@@ -47,6 +47,16 @@ def _fresh_interpreters(monkeypatch):
     monkeypatch.delenv(ADDRESS, raising=False)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _same_variables():
+    """Without forks, all later tests of this process would still pass, but slowly."""
+    before = _read_at_start(os.environ)
+    yield
+    changed = {name for name, _ in before.items() ^ _read_at_start(os.environ).items()}
+    if changed:
+        pytest.fail(f"this file left {', '.join(sorted(changed))} changed, so later tests get no forks")
+
+
 def pytest_addoption(parser):
     parser.addoption("--fork-server", action="store_true", help="import once for all processes; worth it in long runs")
 
@@ -115,6 +125,7 @@ def _hash_models() -> None:
 
 def _read_at_start(variables) -> dict[str, str]:
     read = {name: value for name, value in variables.items() if name.startswith(_READ_AT_START)}
+    read.pop("HF_HUB_DISABLE_TELEMETRY", None)  # Gradio changes our "1" to "True", for good
     # Faceloom adds tunables for Ray's workers. Only a test that clears them needs a fresh interpreter.
     return read | {"GLIBC_TUNABLES": str("trim_threshold" in read.get("GLIBC_TUNABLES", ""))}
 

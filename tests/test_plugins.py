@@ -1,4 +1,4 @@
-"""What ``skips.py`` and ``scratch.py`` do to a run of pytest."""
+"""What ``skips.py``, ``scratch.py`` and ``fork_server.py`` do to a run of pytest."""
 
 import os
 import subprocess
@@ -34,6 +34,13 @@ LATER = """
 def test_it(tmp_path):
     assert not list(tmp_path.parent.rglob("evidence"))
 """
+VARIABLES = """
+import os
+
+def test_it(monkeypatch):
+    monkeypatch.setenv("HOME", "restored")
+    os.environ |= {"HF_HUB_DISABLE_TELEMETRY": "yes", "HF_HOME": "left"}
+"""
 
 
 @pytest.fixture
@@ -44,7 +51,7 @@ def run_pytest(tmp_path):
         (tmp_path / "tmp").mkdir()
         variables |= {"PYTHONPATH": str(Path(__file__).parents[1]), "TMPDIR": str(tmp_path / "tmp")}
         variables |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "--continue-on-collection-errors"}
-        line = [sys.executable, "-m", "pytest", "-p", "tests.skips", "-p", "tests.scratch"]
+        line = [sys.executable, "-m", "pytest", "-p", "tests.skips", "-p", "tests.scratch", "-p", "tests.fork_server"]
         return subprocess.run(line, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True).stdout
 
     return run
@@ -63,3 +70,10 @@ def test_a_pass_leaves_no_file(run_pytest, tmp_path):
 def test_a_failure_keeps_its_files_and_says_where(run_pytest):
     folder = run_pytest(LITTER.format(False)).partition("failed tests are in ")[2].splitlines()[0]
     assert list(Path(folder).rglob("evidence"))
+
+
+def test_a_file_that_costs_later_tests_their_forks_is_named(run_pytest):
+    told = run_pytest(VARIABLES, LATER)
+    assert "this file left HF_HOME changed" in told
+    assert "ERROR test_0.py" in told
+    assert "= 2 passed, 1 error in" in told
