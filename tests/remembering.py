@@ -15,6 +15,7 @@ from pathlib import Path
 import numpy as np
 from xxhash import xxh3_128
 
+from faceloom.curation._networks.dino import Dino
 from faceloom.curation._networks.dlib_resnet import DlibResnet
 from faceloom.curation._networks.text_networks import LineFinder
 from faceloom.curation._vision.silhouettes import SilhouetteFinder
@@ -29,6 +30,7 @@ _METHODS = {
     SilhouetteFinder: "_mask",
     LineFinder: "__call__",
     DlibResnet: "__call__",
+    Dino: "describe",
 }
 """Each depends only on its arguments and its constructor's."""
 enabled = True
@@ -38,8 +40,28 @@ def install() -> None:
     """Networks that are loaded from now on keep their answers in the temporary folder of the run."""
     folder = Path(tempfile.gettempdir()) / "answers"
     folder.mkdir(exist_ok=True)
+    _load_on_demand(Dino, "describe")
     for kind, name in _METHODS.items():
         _remember(kind, name, folder)
+
+
+def _load_on_demand(kind: type, name: str) -> None:
+    """For a network that is slow to load. A worker that finds all its answers never needs it."""
+    construct, compute = kind.__init__, getattr(kind, name)
+
+    @wraps(construct)
+    def postpone(self, *given, **named):
+        self._arguments = given, named
+
+    @wraps(compute)
+    def load_and_compute(self, *given, **named):
+        if self._arguments:
+            construct(self, *self._arguments[0], **self._arguments[1])
+            self._arguments = None
+        return compute(self, *given, **named)
+
+    kind.__init__ = postpone
+    setattr(kind, name, load_and_compute)
 
 
 def _remember(kind: type, name: str, folder: Path) -> None:
