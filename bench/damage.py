@@ -21,6 +21,7 @@ import numpy as np
 from faceloom.curation.footage._hearing import Hearing, heard
 from faceloom.curation.footage.video import VideoError, probe
 from tests.damage import damage_at_random, play, salvage
+from tests.videos import add_audio
 
 SECONDS, HEIGHT, RATE = 5, 360, 8000
 SUFFIXES = "mp4", "mkv", "ts"
@@ -32,7 +33,7 @@ def encode(source: str, codec: str, folder: str) -> list[Path]:
     settings = {"preset": "veryfast", "g": "25", "threads": "1", "x265-params": "log-level=none:pools=none"}
     with av.open(source) as given, av.open(str(paths[0]), "w", options={"movflags": "faststart"}) as out:
         like = given.streams.video[0]
-        video, audio = out.add_stream(codec, like.guessed_rate, settings), out.add_stream("aac", 48_000)
+        video, audio = out.add_stream(codec, like.guessed_rate, settings), add_audio(out, "aac", 48_000)
         assert isinstance(video, av.VideoStream)
         video.width, video.height = like.width * HEIGHT // like.height // 2 * 2, HEIGHT
         for packet in takewhile(

@@ -11,6 +11,7 @@ import numpy as np
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.weights.models import model_path
+from tests.videos import add_audio
 
 FPS = 15
 FRAMES = 24
@@ -72,7 +73,7 @@ def _write(
             video.options = {"crf": "20", "preset": "veryfast", "x264-params": "threads=1"}
         else:
             video.bit_rate = 400_000
-        audio = None if sound is None else out.add_stream("aac", rate=48_000, layout="stereo")
+        audio = None if sound is None else add_audio(out, "aac", 48_000, layout="stereo")
         for number, pixels in enumerate(frames):
             frame = av.VideoFrame.from_ndarray(pixels, format="rgb24")
             frame.pts, frame.time_base = number, Fraction(1, FPS)

@@ -10,7 +10,7 @@ import numpy as np
 
 from faceloom.curation.footage._damage.decoding import Inspection
 from faceloom.curation.footage.video import FrameReader, probe
-from tests.videos import add_video
+from tests.videos import add_audio, add_video
 
 FPS, FRAMES, GROUP = 25, 100, 12
 RATE = 48_000
@@ -39,7 +39,7 @@ def write_film(
         sound[0, round(time_s * RATE) :][:8] = 0.9
     with av.open(str(path), "w", options={"fflags": "+bitexact", **(options or {})}) as out:
         video = add_video(out, codec, FPS, settings, width=128, height=96)
-        audio = out.add_stream("mp2" if path.suffix == ".mpg" else "aac", RATE, layout="mono", bit_rate=32_000)
+        audio = add_audio(out, "mp2" if path.suffix == ".mpg" else "aac", RATE, layout="mono", bit_rate=32_000)
         for number, heard in enumerate(np.split(sound, FRAMES, axis=1)):
             pixels = texture[:, 2 * number :][:, :128] + rng.integers(0, 35, (96, 128, 1))
             frame = av.VideoFrame.from_ndarray(pixels.astype(np.uint8))

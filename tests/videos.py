@@ -70,6 +70,13 @@ def add_video(
     return stream
 
 
+def add_audio(container: av.container.OutputContainer, codec: str, rate: int, **attributes: Any) -> av.AudioStream:
+    """As ``add_stream``, but without the default AAC coder of FFmpeg 9.1, which can hang."""
+    stream = container.add_stream(codec, rate, {"aac_coder": "twoloop"} if codec == "aac" else {}, **attributes)
+    assert isinstance(stream, av.AudioStream)
+    return stream
+
+
 def _in_own_thread(function: Callable[..., Path]) -> Callable[..., Path]:
     """SVT-AV1 gives the thread that calls it the highest real-time priority, if it may.
 
@@ -129,8 +136,7 @@ def write(
         audio = None
         if sound is not None:
             layout = {1: "mono", 2: "stereo", 6: "5.1"}[len(sound)]
-            coder = {"aac_coder": "twoloop"} if sound_codec == "aac" else {}  # FFmpeg 9.1's default can hang
-            audio = container.add_stream(sound_codec, sound_rate, coder, layout=layout)
+            audio = add_audio(container, sound_codec, sound_rate, layout=layout)
         for i, pixels in enumerate(frames):
             frame = (picture or _picture)(np.ascontiguousarray(pixels))
             frame.pts, frame.time_base = (i if times is None else times[i]), base
@@ -149,7 +155,7 @@ def write_sound(path: Path, sound: np.ndarray, cover: bool = False) -> Path:
     """An audio file of ``sound[channels, N]``; with ``cover`` it carries a picture, as music files do."""
     with av.open(str(path), "w") as container:
         codec = "libmp3lame" if path.suffix == ".mp3" else "aac"
-        audio = container.add_stream(codec, rate=SOUND_RATE, layout="mono" if len(sound) == 1 else "stereo")
+        audio = add_audio(container, codec, SOUND_RATE, layout="mono" if len(sound) == 1 else "stereo")
         picture = None
         if cover:
             picture = container.add_stream("mjpeg")

@@ -29,7 +29,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
 from tests import fetched
 from tests.curation.exports.test_exports import dataset_of, export
-from tests.videos import add_video
+from tests.videos import add_audio, add_video
 
 RATE, FPS, FIRST, FRAMES = 48_000, 12, 48, 54
 SECONDS = FRAMES / FPS
@@ -51,7 +51,7 @@ def write(path, *tracks, frames=GREY, codec="flac", rate=RATE, clock_s=0):
     """A file with these ``tracks``, each a list of channels."""
     with av.open(str(path), "w") as container:
         layouts = [{1: "mono", 2: "stereo", 6: "5.1"}[len(track)] for track in tracks]
-        streams = [container.add_stream(codec, rate=rate, layout=layout) for layout in layouts]
+        streams = [add_audio(container, codec, rate, layout=layout) for layout in layouts]
         if frames:
             video = add_video(container, "libx264", FPS, {"preset": "ultrafast", "crf": "14"})
             video.height, video.width = frames[0].shape[:2]
