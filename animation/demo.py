@@ -1,4 +1,4 @@
-"""The last part of the demo: animates the first frames of clips that the model was not trained on.
+"""The last part of the demo: animates the first frames of mirrored or reversed cuts of the training video.
 
 The results are compared with the true clips, and so are two videos that need no model: the first frame standing still, and
 the first frame with noise on it.

@@ -16,7 +16,10 @@ _COLUMNS = {
 
 def results_table(results: Results) -> Table:
     """The means over all clips, with a dash if a clip has no value."""
-    table = Table(title=f"{len(results)} held-out clips, animated from their first frame, compared with the true ones")
+    table = Table(
+        title=f"{len(results)} clips, animated from their first frame, compared with the true ones",
+        caption="They are mirrored or reversed cuts of the seconds that the model was trained on.",
+    )
     table.add_column("")
     for metric in METRICS:
         table.add_column(f"{_COLUMNS[metric]}, {DESCRIBED[metric].unit}", justify="right")

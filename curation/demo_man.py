@@ -69,8 +69,8 @@ VARIATIONS = (
     Variation(2.0, 4.0, 0.50, mirrored=True, backwards=True),
     Variation(0.3, 3.0, 0.67),
     Variation(0.7, 3.7, 0.75, mirrored=True, backwards=True),
-    # The held-out clips show the same man, because there is only one. Some of their seconds are also in training clips,
-    # sampled at other instants. They show whether training works, not how well a model does on strangers.
+    # The held-out clips are mirrored or reversed cuts of the same seconds. They show whether training runs, not how
+    # well a model does on new footage.
     Variation(2.2, 4.0, 0.45, mirrored=True, held_out=True),
     Variation(0.0, 2.0, 0.50, backwards=True, held_out=True),
     Variation(1.0, 3.0, 0.50, mirrored=True, backwards=True, held_out=True),

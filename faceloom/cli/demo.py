@@ -45,7 +45,7 @@ def demo(
     ] = None,
     long: Annotated[
         bool,
-        typer.Option("--long", help="Afterwards, train for longer and animate clips that the model has not seen."),
+        typer.Option("--long", help="Afterwards, train longer on one video, and animate mirrored or reversed cuts of it."),
     ] = False,
 ) -> None:
     """Build a dataset of a few real clips, and train a tiny model on it. Takes minutes, and downloads SigLIP (3.5 GB)."""
@@ -128,7 +128,7 @@ def _long_training(out: Path, of: dict[str, list[str]], animation: "AnimateConfi
         console.print(f"not reached: {line}", highlight=False, soft_wrap=True)
     console.print("open:")
     for name, what in {
-        "sheet.jpg": "clips that the model has not seen, each above its animation",
+        "sheet.jpg": "mirrored or reversed cuts of the training video, each above its animation",
         "model": "the model, for `faceloom animate --checkpoint`",
     }.items():
         console.print(f"  {animated / name}  {what}", highlight=False, soft_wrap=True)
