@@ -104,7 +104,7 @@ class LateFlowTools:
 
 @contextmanager
 def _pause_collector() -> Iterator[None]:
-    """Garbage collection would take a fifth of the time to import torch and transformers."""
+    """Garbage collection would take a fifth of the time to import torch."""
     was_on = gc.isenabled()
     gc.disable()
     try:

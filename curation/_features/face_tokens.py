@@ -6,11 +6,11 @@ the clip already has, not from another detector.
 
 import hashlib
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 import cv2
 import numpy as np
@@ -27,6 +27,9 @@ from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE, FACE_TOKENS
 from faceloom.weights import hub
+
+if TYPE_CHECKING:
+    from torch import Tensor
 
 MAX_YAW_DEG = 30.0
 """A face that is turned further hides too much of itself to represent the person."""
@@ -55,6 +58,8 @@ _PAPERS_MODEL = "google/siglip-so400m-patch14-384"
 _PAPERS_SIZE = 384
 _PAPERS_WEIGHTS = "2c04a1468c0b03452b76c1c2b9f0af16acdfd8be7e4cdd1fbdce94b0becdd39b"
 """The digest of its vision tower at the revision in ``models.toml``. With it, a run can be planned before the download."""
+_PAPERS_CHECKSUM = "d646944bc1223641397a1adc7cd29d31648865d30271dba81c1111ccab19f0c3"
+"""The quick digest of the same tensors. It spares each worker the sha256 of 1.7 GB."""
 
 
 class FaceConfig(Section):
@@ -130,10 +135,8 @@ def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
     else:
         folder = _folder(model)
         with _loading(model):
-            settings = siglip_weights.vision_settings(folder)
-            weights = siglip_weights.digest(siglip_weights.vision_tensors(folder))
-        size = settings["image_size"]
-        shape = ((size // settings["patch_size"]) ** 2, settings["hidden_size"])
+            size, shape = _get_sizes(siglip_weights.vision_settings(folder))
+            weights = _digest(lambda: siglip_weights.vision_tensors(folder))
     return EncoderDescription(SiglipTokens.name, shape, _siglip_fingerprint(size, weights))
 
 
@@ -225,29 +228,28 @@ class SiglipTokens:
 
     def __init__(self, model: str, device: Device = "auto") -> None:
         self.device = torch_device(device, "face.device")
-        self._model = load_siglip(model).to(self.device)
-        if self.device.type == "cpu":
-            _streamline(self._model)
+        self._settings, weights = _load_weights(model)
+        self._weights = {name: value.to(self.device) for name, value in weights.items()}
         self._fingerprint: str | None = None
-        config = self._model.config
-        self.size: int = config.image_size
-        self.shape: tuple[int, int] = ((config.image_size // config.patch_size) ** 2, config.hidden_size)
+        self.size, self.shape = _get_sizes(self._settings)
 
     @property
     def fingerprint(self) -> str:
-        """Over the weights themselves, wherever they were loaded from. Takes seconds at first use."""
+        """Over the weights themselves, wherever they were loaded from. May take seconds at first use."""
         if self._fingerprint is None:
-            tensors = ((name, value.cpu().numpy()) for name, value in sorted(self._model.state_dict().items()))
-            self._fingerprint = _siglip_fingerprint(self.size, siglip_weights.digest(tensors))
+            weights = _digest(lambda: ((name, value.cpu().numpy()) for name, value in self._weights.items()))
+            self._fingerprint = _siglip_fingerprint(self.size, weights)
         return self._fingerprint
 
     def __call__(self, face: np.ndarray) -> np.ndarray:
         """``face`` uint8 [512, 512, 3] RGB → float16 ``[*shape]``."""
         import torch
 
+        from faceloom.curation._networks.siglip_tower import run_tower
+
         pixels = torch.from_numpy(self.pixels(face)).to(self.device)
         with repeatable_inference():
-            hidden = self._model(pixel_values=pixels[None]).last_hidden_state[0]
+            hidden = run_tower(self._weights, self._settings, pixels[None])[0]
         tokens: np.ndarray = hidden.cpu().numpy().astype(np.float16)
         return tokens
 
@@ -287,12 +289,23 @@ def load_siglip(model: str) -> Any:
     return tower.eval()
 
 
-def _streamline(tower: Any) -> None:
-    """Make a ``SiglipVisionModel`` compute the same tokens in less time."""
-    model = getattr(tower, "vision_model", tower)  # transformers 4 has one more level
-    model.use_head = False
-    # The embeddings come transposed. So would each residual, which every layer norm would then copy.
-    model.embeddings.register_forward_hook(lambda _module, _given, result: result.contiguous())
+def _load_weights(model: str) -> tuple[dict[str, Any], dict[str, "Tensor"]]:
+    """The settings and the tensors of the vision tower. Fetches and raises like :func:`load_siglip`."""
+    _fetch(model)
+    folder = _folder(model)
+    with _loading(model):
+        return siglip_weights.vision_settings(folder), siglip_weights.map_tensors(folder)
+
+
+def _get_sizes(settings: Mapping[str, Any]) -> tuple[int, tuple[int, int]]:
+    """The side of the input in px, and the shape of the tokens."""
+    size = settings["image_size"]
+    return size, ((size // settings["patch_size"]) ** 2, settings["hidden_size"])
+
+
+def _digest(read_tensors: Callable[[], Iterator[tuple[str, np.ndarray]]]) -> str:
+    is_papers = siglip_weights.digest(read_tensors(), quick=True) == _PAPERS_CHECKSUM
+    return _PAPERS_WEIGHTS if is_papers else siglip_weights.digest(read_tensors())
 
 
 def _siglip_fingerprint(size: int, weights: str) -> str:

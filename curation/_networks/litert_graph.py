@@ -22,6 +22,7 @@ _OPTIONS = {
     "SUB": "SubOptions",
     "TRANSPOSE_CONV": "TransposeConvOptions",
 }
+_STRUCTURE_BYTES = 1 << 20  # room for all but the weights; the builder grows if that is too little
 
 
 class Value(NamedTuple):
@@ -61,9 +62,9 @@ class Graph:
         graph = _make("SubGraph", tensors=self._tensors, operators=self._operators, inputs=[0], outputs=[output.number])
         codes = [_make("OperatorCode", builtinCode=code, deprecatedBuiltinCode=min(code, 127)) for code in self._codes]
         model = _make("Model", version=3, subgraphs=[graph], operatorCodes=codes, buffers=self._buffers)
-        builder = flatbuffers.Builder(2 * sum(len(each.data) for each in self._buffers[1:]))
+        builder = flatbuffers.Builder(sum(len(each.data) for each in self._buffers[1:]) + _STRUCTURE_BYTES)
         builder.Finish(model.Pack(builder), b"TFL3")
-        return bytes(builder.Output())
+        return bytes(memoryview(builder.Bytes)[builder.Head() :])  # Output() would make one more copy
 
     def _store(self, values: np.ndarray) -> Value:
         dtype, kind = (

@@ -1,7 +1,12 @@
 """Loads RAFT's published weights into torchvision's modules, and fits these to the processor."""
 
 import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module, metadata
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from faceloom.errors import UserError
@@ -28,6 +33,10 @@ _RENAMES = (
 # A residual block registers the norm of its shortcut twice, as norm3 and as downsample.1: the same tensors.
 _DUPLICATE = re.compile(r"\.norm3\.")
 
+_COMPILER = "torch._dynamo.utils"
+_DEFERRABLE = ("0.29.",)
+"""The versions of torchvision that are known to import only ``is_compile_supported`` from torch's compiler."""
+
 
 def torchvision_name(name: str) -> str | None:
     """The name that a parameter of princeton-vl/RAFT has in torchvision's model; None for a stored duplicate.
@@ -46,7 +55,8 @@ def load_raft(model: str, weights: Path) -> Any:
 
     Every parameter must match by name and shape; otherwise :class:`UserError` names the first that does not.
     """
-    from torchvision.models import optical_flow
+    with _defer_compiler():
+        from torchvision.models import optical_flow
 
     from faceloom.weights._state_dicts import load_state_dict
 
@@ -67,6 +77,21 @@ def load_raft(model: str, weights: Path) -> Any:
         )
     raft.load_state_dict(renamed)
     return raft
+
+
+@contextmanager
+def _defer_compiler() -> Iterator[None]:
+    """Let torchvision import torch's compiler only when ``roi_align`` needs it. That takes as long as importing torch."""
+    import_module("torch")
+    if _COMPILER in sys.modules or not metadata.version("torchvision").startswith(_DEFERRABLE):
+        yield
+        return
+    stand_in = sys.modules[_COMPILER] = ModuleType(_COMPILER)
+    vars(stand_in)["is_compile_supported"] = lambda device: import_module(_COMPILER).is_compile_supported(device)
+    try:
+        yield
+    finally:
+        del sys.modules[_COMPILER]
 
 
 def _convolve_in_bfloat16(raft: Any) -> None:

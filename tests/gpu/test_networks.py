@@ -41,7 +41,12 @@ def raft():
 
 def tokens():
     network = real_siglip(layers=1)
-    with mock.patch.object(face_tokens, "load_siglip", side_effect=lambda *_: loaded(network)):
+
+    def load(_):
+        weights = loaded(network).state_dict().items()
+        return network.config.to_dict(), {name.removeprefix("vision_model."): value for name, value in weights}
+
+    with mock.patch.object(face_tokens, "_load_weights", load):
         return counted(lambda: face_tokens.SiglipTokens("", "cuda"), lambda made: made(FACE))
 
 

@@ -2,7 +2,10 @@ import hashlib
 import logging
 import os
 import shutil
+import subprocess
+import sys
 from pathlib import Path
+from unittest import mock
 
 import cv2
 import numpy as np
@@ -19,10 +22,12 @@ from transformers import (
 
 from faceloom.curation._features import face_tokens as identity
 from faceloom.curation._features.face_tokens import FaceConfig, PatchTokens, SiglipTokens
+from faceloom.curation._networks import siglip_weights
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks import topology
 from faceloom.weights import hub
+from tests import fetched
 
 try:
     from transformers.models.siglip.image_processing_pil_siglip import SiglipImageProcessorPil
@@ -154,13 +159,58 @@ def test_siglip_tokens_equal_the_models_own_on_its_own_preprocessing(tiny_siglip
 
 
 def test_siglip_on_a_cpu_skips_its_head_and_gives_its_layer_norms_nothing_to_copy(tiny_siglip, face):
-    encoder, contiguous = SiglipTokens(str(tiny_siglip), "cpu"), {}
-    norms = {norm: name for name, norm in encoder._model.named_modules() if isinstance(norm, torch.nn.LayerNorm)}
-    for norm in norms:
-        norm.register_forward_pre_hook(lambda norm, given: contiguous.update({norms[norm]: given[0].is_contiguous()}))
-    encoder(face)
-    assert contiguous == {name: True for name in norms.values() if "head" not in name}
-    assert 0 < len(contiguous) < len(norms)
+    with mock.patch("torch.nn.functional.layer_norm", wraps=torch.nn.functional.layer_norm) as norm:
+        SiglipTokens(str(tiny_siglip), "cpu")(face)
+    assert [call.args[0].is_contiguous() for call in norm.mock_calls] == [True] * (2 * TINY["num_hidden_layers"] + 1)
+
+
+@pytest.mark.parametrize("more", [{}, {"hidden_act": "quick_gelu", "layer_norm_eps": 0.1, "num_attention_heads": 4}])
+def test_the_tower_has_the_bits_of_transformers(tmp_path, face, more):
+    torch.manual_seed(0)
+    tower = SiglipVisionModel(SiglipVisionConfig(patch_size=14, **TINY | more))
+    for values in tower.parameters():
+        values.data.normal_(std=0.3)  # new biases are all zero
+    tower.save_pretrained(tmp_path)
+    encoder = SiglipTokens(str(tmp_path), "cpu")
+    with torch.inference_mode():
+        expected = identity.load_siglip(str(tmp_path))(torch.from_numpy(encoder.pixels(face))[None])
+    np.testing.assert_array_equal(encoder(face), expected.last_hidden_state[0].half().numpy())
+
+
+def test_a_checksum_knows_the_papers_weights_to_the_bit(tiny_siglip, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        identity, "_PAPERS_CHECKSUM", siglip_weights.digest(siglip_weights.vision_tensors(tiny_siglip), quick=True)
+    )
+    papers = fingerprint(encoder="siglip", version=1, size=84, weights=identity._PAPERS_WEIGHTS)
+    assert SiglipTokens(str(tiny_siglip), "cpu").fingerprint == papers
+    file = shutil.copytree(tiny_siglip, tmp_path / "changed") / "model.safetensors"
+    data = bytearray(file.read_bytes())
+    data[-4] ^= 1
+    file.write_bytes(data)
+    assert SiglipTokens(str(file.parent), "cpu").fingerprint == released_fingerprint(file.parent)
+
+
+def test_weights_that_do_not_fit_their_configuration_are_refused(tiny_siglip, tmp_path):
+    folder = shutil.copytree(tiny_siglip, tmp_path / "larger")
+    SiglipVisionConfig(patch_size=14, **TINY | {"image_size": 98}).save_pretrained(folder)
+    with pytest.raises(UserError, match=r"position_embedding.weight has the shape \[36, .* asks for \[49, "):
+        SiglipTokens(str(folder), "cpu")
+
+
+WORKER = """
+import sys, numpy as np, torch
+from faceloom.curation._features.face_tokens import SiglipTokens
+from faceloom.curation._networks.raft import _DEFERRABLE, load_raft
+SiglipTokens(sys.argv[1], "cpu")(np.zeros((512, 512, 3), np.uint8))
+load_raft("raft-small", sys.argv[2])
+assert "transformers" not in sys.modules
+assert "torch._dynamo" not in sys.modules or not sys.modules["torchvision"].__version__.startswith(_DEFERRABLE)
+assert sys.modules["torchvision.ops.roi_align"].is_compile_supported("cpu")
+"""
+
+
+def test_a_flow_worker_imports_no_transformers_and_torchs_compiler_only_on_demand(tiny_siglip):
+    subprocess.run([sys.executable, "-c", WORKER, tiny_siglip, fetched.model("raft-small")], check=True)
 
 
 def test_the_vision_tower_is_taken_out_of_a_full_siglip(tmp_path, face, monkeypatch):
@@ -171,6 +221,7 @@ def test_the_vision_tower_is_taken_out_of_a_full_siglip(tmp_path, face, monkeypa
     told = []
     monkeypatch.setattr(logging.getLogger("transformers.modeling_utils"), "handle", told.append)
     encoder = SiglipTokens(str(tmp_path), "cpu")
+    identity.load_siglip(str(tmp_path))
     assert told == []  # transformers would list every tensor of the text tower
     with torch.inference_mode():
         expected = model.vision_model(torch.from_numpy(encoder.pixels(face))[None]).last_hidden_state[0]
@@ -213,6 +264,8 @@ def test_a_checkpoint_that_lacks_a_weight_is_refused_by_its_name(tmp_path):
     tower.save_pretrained(tmp_path, state_dict=weights)
     with pytest.raises(UserError, match=r"lacks .*patch_embedding\.bias"):
         SiglipTokens(str(tmp_path), "cpu")
+    with pytest.raises(UserError, match=r"lacks .*patch_embedding\.bias"):
+        identity.load_siglip(str(tmp_path))
 
 
 def test_the_config_names_the_encoder(tiny_siglip):
