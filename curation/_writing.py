@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import ray
 
@@ -45,8 +45,7 @@ class Written(NamedTuple):
     """For the last words of the run that has written it."""
 
 
-@ray.remote(**_WRITER_OPTIONS)
-def write_block(
+def write_files(
     root: str,
     part: int,
     decisions: list[Decision],
@@ -95,6 +94,9 @@ def write_block(
         make_folder(folder / LEDGER_FOLDER)
         write_atomic(ledger_path(folder, part), fragment)
     return Written(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
+
+
+write_block: Any = ray.remote(**_WRITER_OPTIONS)(write_files)
 
 
 def _count_reuse(decisions: list[Decision]) -> ReuseTally:

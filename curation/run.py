@@ -7,7 +7,8 @@ care of calls, lost workers and memory.
 
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +23,7 @@ from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._reused import ReuseTally
 from faceloom.curation._sealing import seal
 from faceloom.curation._worker_memory import face_pool, has_networks
-from faceloom.curation._writing import Captioning, Written, write_block
+from faceloom.curation._writing import Captioning, Written, write_block, write_files
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import _name_flow_pool
 from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
@@ -43,7 +44,7 @@ from faceloom.host._defects import identify_installation
 from faceloom.runtime._dealing.crew import make_deputy
 from faceloom.runtime._dealing.dealer import Dealer
 from faceloom.runtime._pause import get_patiently
-from faceloom.runtime._placing import place
+from faceloom.runtime._placing import has_own_cluster, place
 from faceloom.runtime._service import Service
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
@@ -73,6 +74,9 @@ class Runner:
 
     What an ``earlier`` build has analysed or cut is not made again.
     """
+
+    _writes_here = False
+    """Whether the driver writes the run's only block. Starting a process for that would take longer than writing."""
 
     def __init__(
         self,
@@ -129,7 +133,8 @@ class Runner:
         seal(plan, self._written)
 
     def _decide_blocks(self) -> None:
-        if self._plan.blocks_left:
+        if left := self._plan.blocks_left:
+            self._writes_here = left == 1 and has_own_cluster() and not is_remote(self._plan.out)
             self._measuring = self._measure_service()
             with self._measuring or nullcontext():
                 self.engine().run()
@@ -291,19 +296,15 @@ class Runner:
         fresh = block not in self._attempted
         self._attempted.add(block)
         captioning = self._captioning
-        return place(write_block).remote(
-            root,
-            block,
-            decisions,
-            samples,
-            run,
-            config.storage,
-            own_statistics(config),
-            own_texts(config),
-            share,
-            fresh,
-            captioning.describe if captioning and block not in captioning.captioned else None,
-        )
+        describe = captioning.describe if captioning and block not in captioning.captioned else None
+        given = root, block, decisions, samples, run, config.storage, own_statistics(config), own_texts(config), share
+        # After a failed sample, the writer may have to load SigLIP.
+        if self._writes_here and not any(map(_failure, decisions)):
+            # Ctrl-C does not reach the thread. A task meets any error again, and the engine knows what to do then.
+            with suppress(Exception), ThreadPoolExecutor(1) as thread:
+                return ray.put(thread.submit(write_files, *given, fresh, describe).result())
+            fresh = False
+        return place(write_block).remote(*given, fresh, describe)
 
     def decided(self, _clip: Clip, decision: Decision) -> None:
         """Update metrics and log. The footage of a clip counts once, not again for its further windows."""

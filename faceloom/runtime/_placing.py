@@ -21,10 +21,15 @@ def list_nodes() -> dict[str, Resources]:
     return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
 
 
+def has_own_cluster() -> bool:
+    """Whether this process has started the cluster that it is connected to."""
+    node = global_worker.node
+    return bool(ray.is_initialized() and node is not None and node.head)
+
+
 def can_grow() -> bool:
     """Whether this process has joined a cluster. A cluster that it has started has no autoscaler."""
-    node = global_worker.node
-    return ray.is_initialized() and not (node is not None and node.head)
+    return ray.is_initialized() and not has_own_cluster()
 
 
 @contextmanager

@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom.curation._writing import list_signatures
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -133,3 +134,17 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
     assert state is not None
     assert describe(state) == [f"2 in the {name} pool, longest: a.mp4, 3 s in {name}"]
     assert state["in_work"] == {"flow": 2}
+
+
+@pytest.mark.parametrize("error", [None, OSError("no space")])
+def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypatch, error) -> None:
+    runner: Any = object.__new__(Runner)
+    runner._writes_here, runner._watch, runner._attempted, runner._captioning = True, Mock(), set(), None
+    runner._output = "root", CurationConfig(), "run", None
+    monkeypatch.setattr("ray.put", lambda value: value)
+    monkeypatch.setattr("faceloom.curation.run.write_files", Mock(side_effect=error, return_value="here"))
+    monkeypatch.setattr("faceloom.curation.run.write_block", Mock(remote=lambda *given: {"fresh": given[-2]}))
+
+    written = runner.write(0, [Decision(LONG, Rejected("motion", 0.5, 1.0))], [])
+
+    assert written == ({"fresh": False} if error else "here")
