@@ -70,6 +70,8 @@ def main() -> None:
             if given.before:
                 now, before = (builds[name].cpu_s / builds[name].delivered_s for name in checkouts)
                 ratios.append(now / before)
+                is_same = builds["build"].delivered == builds["before"].delivered
+                console.print(f"the clips have {'the same' if is_same else 'other'} times and crops")
         if ratios[1:]:
             console.print(f"as a multiple of before: {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
 

@@ -14,6 +14,7 @@ curate:
     replays: true                # default false; loops, boomerangs and teasers are used once
   analysis:
     skip_hopeless: true          # default false; nobody is followed in a shot in which nobody can pass
+    defer_others: true           # default false; whoever cannot pass is followed only to tell who speaks
     compact: true                # default false; landmarks are rounded, and the stored analysis is packed
   census:
     skim: true                   # default false; somebody who is alone costs fewer searches for others

@@ -6,7 +6,7 @@ Steps go from cheap to expensive. Where a rule is broken already, the later step
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from typing import NamedTuple
 
 import numpy as np
@@ -17,7 +17,7 @@ from faceloom.curation._analyse.embeddings import LaneEmbedding, LaneViews, good
 from faceloom.curation._analyse.followed import FollowedClip, split_at_edits, track_statistics
 from faceloom.curation._analyse.footage import Footage
 from faceloom.curation._analyse.looks import Looks
-from faceloom.curation._analyse.onlookers import onlookers
+from faceloom.curation._analyse.onlookers import Follow, Others, onlookers
 from faceloom.curation._analyse.parts import Part
 from faceloom.curation._analyse.people import Person, people_of
 from faceloom.curation._analyse.sampling import Sampling
@@ -71,7 +71,7 @@ class Lane:
     name: str = ""
     """It seeds the crop, which is the same within a lane."""
     faults: Sequence[Fault] = ()
-    """In a hopeless shot, what costs each frame."""
+    """In a lane without hope, what costs each frame."""
 
     def time_s(self, frame: int) -> float:
         """When a frame of the lane begins, counted from the source's first."""
@@ -81,24 +81,32 @@ class Lane:
 
 @dataclass(frozen=True)
 class ShotAnalysis:
-    """The ``lanes`` that cover a shot, and the landmarks of the ``onlookers``, who get no lane but may speak."""
+    """The ``lanes`` that cover a shot. Onlookers get no lane, and ``deferred`` lanes have no hope, but both may speak."""
 
     lanes: list[Lane]
-    follow_onlookers: Callable[[], list[Shot]] = list
+    find_onlookers: Callable[[], list[Follow]] = list
+    deferred: Mapping[Lane, Callable[[], Lane]] = field(default_factory=dict)
+
+    def list_others(self, lane: Lane) -> Others:
+        """The people besides ``lane``, as measures see them. Read them before the next shot is analysed."""
+        return Others(lambda: [*(each for own, each in self._people.items() if own is not lane), *self._onlookers])
 
     @cached_property
-    def onlookers(self) -> list[Shot]:
-        """They are followed when a measure first needs them, which must be before the next shot is analysed."""
-        return self.follow_onlookers()
+    def _onlookers(self) -> list[Follow]:
+        return self.find_onlookers()
 
     @cached_property
-    def seen(self) -> dict[Lane, Shot]:
-        """The followed lanes, as measures see them."""
+    def _people(self) -> dict[Lane, Follow]:
         return {
-            lane: Shot(lane.part.probed, lane.sampling.times_s, lane.sampling.fps, clip.track.record, clip.canonical)
+            lane: cache(partial(_view, lane, self.deferred.get(lane)))
             for lane in self.lanes
-            if (clip := lane.followed) is not None
+            if lane.followed or lane in self.deferred
         }
+
+
+def _view(lane: Lane, follow: Callable[[], Lane] | None) -> Shot | None:
+    clip, sampling = (follow() if follow else lane).followed, lane.sampling
+    return Shot(lane.part.probed, sampling.times_s, sampling.fps, clip.track.record, clip.canonical) if clip else None
 
 
 def too_short(rule: str, statistic: str, frames: int, fps: float, least: int) -> tuple[Rejected, dict[str, float]]:
@@ -117,7 +125,7 @@ class Analyst:
     config: CurationConfig
     clock: StepClock
     foresee: Callable[[Lane, Person], Sequence[Fault] | None] = lambda *_: None
-    """Gives the fault of each frame of a lane without hope. If no lane of a shot has any hope, none is followed."""
+    """Gives the fault of each frame of a lane without hope."""
     _insisted: Lane | None = None
     """A lane that a rule has ended. It is followed all the same, and no other is."""
 
@@ -182,6 +190,8 @@ class Analyst:
         followed = self._split(FollowedClip(self.clip.clip_id, sampling, census, clear, track, self.canonical))
         hopeless = not all_statistics and first_failure(track_statistics(followed, 1, config), config)
         others = [] if hopeless else onlookers([census], sampling, self.footage, self.canonical, config)
+        for follow in others if not config.analysis.defer_others else ():
+            follow()
         yield ShotAnalysis([replace(lane, followed=followed)], lambda: others)
 
     def follow_anyway(self, lane: Lane) -> list[Lane]:
@@ -226,13 +236,15 @@ class Analyst:
             for (lane, person), embedding in zip(present, self._embeddings(present), strict=True)
         ]
         cast = [(lane, person) for lane, (_, person) in zip(lanes, present, strict=True)]
-        lanes = self._give_up(cast) or [lane if lane.ended else self._followed(lane, person) for lane, person in cast]
-        others: Callable[[], list[Shot]] = list
+        hopeless = self._give_up(cast)
+        deferred = {hopeless[lane]: partial(self._followed, lane, person) for lane, person in cast if lane in hopeless}
+        lanes = [hopeless.get(lane) or (lane if lane.ended else self._followed(lane, person)) for lane, person in cast]
+        others: Callable[[], list[Follow]] = list
         if self._insisted:
             lanes = self._with_overlays(lanes, sampling, looks) if any(lane.followed for lane in lanes) else lanes
         elif any(lane.ended is None for lane in lanes):
             lanes = self._with_overlays(lanes, sampling, looks)
-            followed = [lane.followed.census for lane in lanes if lane.followed is not None]
+            followed = [lane.census for lane in lanes if lane.census and (lane.followed or lane in deferred)]
             skipped = sum(lane.ended is not None and lane.ended.rule == NOT_IN_PHOTOS for lane in lanes)
             others = partial(onlookers, followed, sampling, self.footage, self.canonical, config, skipped)
         elif config.people.short_shots and any(lane.faults for lane in lanes):
@@ -241,7 +253,7 @@ class Analyst:
         empty = too_short("no_face", "face_run_s", 0, sampling.fps, config.window.min_frames)
         empty = first_failure(mishaps, config) or empty[0], empty[1]
         lanes += [self._lane((shot[0] + start, shot[0] + stop), known, *empty) for start, stop in runs_of(nobody)]
-        return ShotAnalysis(lanes, others)
+        return ShotAnalysis(lanes, others, deferred if config.analysis.defer_others else {})
 
     def _may_give_stills(self, shot: tuple[int, int]) -> bool:
         """Only a census frame between two others can become one."""
@@ -296,17 +308,19 @@ class Analyst:
             return replace(lane, ended=broken, cause=own)
         return lane
 
-    def _give_up(self, cast: Sequence[tuple[Lane, Person]]) -> list[Lane] | None:
-        """The lanes of a shot, all ended; None if one has hope. To tell who speaks, that one needs the others' lips."""
+    def _give_up(self, cast: Sequence[tuple[Lane, Person]]) -> dict[Lane, Lane]:
+        """Each lane without hope, ended. Without ``analysis.defer_others``, none if another lane has hope."""
         ended = {}
         with self.clock.step("motion"):
             for lane, person in sorted(cast, key=lambda each: -each[1].face.area):
-                if lane.ended is None:
-                    if self._insisted or not (faults := self.foresee(lane, person)):
-                        return None
+                if lane.ended or self._insisted:
+                    continue
+                if faults := self.foresee(lane, person):
                     rule, cause = faults[len(faults) // 2]
                     ended[lane] = replace(lane, ended=rule, cause=cause, faults=faults)
-        return [ended.get(lane, lane) for lane, _ in cast]
+                elif not self.config.analysis.defer_others:
+                    return {}
+        return ended
 
     def _followed(self, lane: Lane, person: Person) -> Lane:
         """``lane`` with the landmarks of ``person``."""

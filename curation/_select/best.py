@@ -52,7 +52,7 @@ def select_best(
                 found, windows = calmer, best_windows(calmer, statistics, config)
     yield replace(selection, statistics=statistics)
 
-    judge = judge_of(replace(lane, statistics=statistics), analysis.onlookers)
+    judge = judge_of(replace(lane, statistics=statistics), analysis.list_others(lane))
     if windows and (all_statistics or passing_windows(windows[:1], statistics, config)):
         best = best_measured(found, statistics, config, judge.measured)
         if config.export.seconds and judge.broken(best[0]) is None:

@@ -10,7 +10,7 @@ from faceloom.curation._analyse.lanes import Analyst, Lane, ShotAnalysis
 from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._clip_lengths import _ROUNDED_S
 from faceloom.curation._select.candidates import Candidate, _candidate
-from faceloom.curation._select.every_second import Tiled, list_others
+from faceloom.curation._select.every_second import Tiled
 from faceloom.curation._select.judging import Judge
 from faceloom.curation._select.tiles import Loss, Tiling
 from faceloom.curation._select.trial import Trial
@@ -62,7 +62,7 @@ class Cutter:
                 if (at := _find_lane(lanes, cut)) is None or lanes[at].lane.followed is None:
                     raise UserError(NOBODY)
                 lane = lanes[at].lane
-                window = _make_window(lane, cut, self._config, judge_of, list_others(shot, lane))
+                window = _make_window(lane, cut, self._config, judge_of, shot.list_others(lane))
             except UserError as error:
                 self.refusals[cut.id] = str(error)
             except (ArithmeticError, IndexError, ValueError) as error:  # it must not cost the other clips of the piece

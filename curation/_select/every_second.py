@@ -35,12 +35,6 @@ class Tiled:
     """The first frames of the other windows that were in their way."""
 
 
-def list_others(shot: ShotAnalysis, lane: Lane) -> Iterator[Shot]:
-    """The people in the picture besides ``lane``, as measures see them. Onlookers are followed only when this is read."""
-    yield from (own for other, own in shot.seen.items() if other is not lane)
-    yield from shot.onlookers
-
-
 def tile_shot(
     shot: ShotAnalysis, judge_of: Callable[[Lane, Iterable[Shot]], Judge], brief: bool = False
 ) -> Iterator[Tiled]:
@@ -53,7 +47,7 @@ def tile_shot(
             losses: list[Loss | None] = [Loss(*fault) for fault in lane.faults]
             yield Tiled(lane, Tiling(losses or [Loss(lane.ended, lane.cause)] * len(lane.sampling.indices)))
             continue
-        judge = judge_of(lane, list_others(shot, lane))
+        judge = judge_of(lane, shot.list_others(lane))
         with judge.clock.step("motion"):
             tiling = tile(judge, brief)
             tiling.windows = [judge.with_longer(window) for window in tiling.windows]

@@ -68,9 +68,12 @@ class Judge:
         self.clip, self.statistics, self.config = clip, statistics, config
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
         self._reader, self.clock, self._prober = reader, clock, prober
-        first, self._costly = (_list_packaged(config) & names for names in (_FIRST, _COSTLY))
+        defers = config.analysis.defer_others
+        costly = {*_COSTLY, "speaker"} if defers else _COSTLY
+        first, self._costly = (_list_packaged(config) & names for names in (_FIRST, costly))
         self._measures = sorted(measures, key=lambda measure: measure.name not in first)
-        self._all_statistics, self._others = all_statistics, cache(lambda: list(others))
+        self._all_statistics = all_statistics
+        self._others = cache(lambda: others if defers and isinstance(others, Sequence) else list(others))
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
 
     @property

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.config import leaves, values
+from faceloom.curation._analyse.onlookers import Others
 from faceloom.curation._analyse.store import NotAnalysed, Row, Store, Table, digest
 from faceloom.curation._audio.said import Word
 from faceloom.curation._audio.transcribing import Tools
@@ -194,6 +195,8 @@ class StoredMeasure:
         frames = [_digest_of(window.shot), window.start, window.length]
         if self.kind.is_ours and self.name in ("hands", "cover", "picture"):
             return frames
+        if self.kind.is_ours and self.name == "company" and isinstance(window.others, Others):
+            return [*frames, bool(window.others), window.crop]  # so that nobody is followed for it
         heard = [*frames, [*map(_digest_of, window.others)]]
         if not (self.kind.is_ours and self.name in ("text", "words")):
             heard += _how_heard(window.shot)

@@ -154,6 +154,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
     ),
     Effect(("census",), "measurement", "decides which faces the census finds", stale=_measured_from("census")),
+    Effect(("analysis.defer_others",), "sample", "decides how closely people without a sample are looked at"),
     Effect(("analysis.skip_hopeless",), "sample", "decides how closely a shot without a sample is looked at"),
     Effect(("analysis.compact",), "sample", "decides whether landmarks are rounded, by far less than their noise"),
     Effect(("landmarks.runtime",), "measurement", "changes all landmarks a little", stale=_measured_from("census")),

@@ -22,6 +22,7 @@ from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.measure._company import Company
 from faceloom.curation.measure._loading.own import Ready
 from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.base import Limit, Measure
@@ -265,6 +266,32 @@ def test_onlookers_are_followed_once_and_only_for_a_measure(clip, tools, earlier
     monkeypatch.setattr("faceloom.curation._analyse.lanes.onlookers", lambda *given: made.append(given) or [])
     from_store_alone(clip, tools, settings(*more), earlier)
     assert len(made) == calls
+
+
+@pytest.mark.parametrize(("share", "tracks"), [(0.0, 2), (1.0, 1)])
+def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
+    clip, tools, earlier, monkeypatch, share, tracks
+):
+    def foresee(lane, person, canonical, now):
+        return foresee_faults(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
+
+    monkeypatch.setattr("faceloom.curation._pipeline.clip.foresee_faults", foresee)
+    (speaker,) = (each for each in tools.own if each.name == "speaker")
+    tools = replace(tools, sound=None, own=(Ready(Company().using(lambda frame: share), "company_"), speaker))
+
+    def run(defer):
+        now = settings(SKIP, "measures.company.max_share=0.5", f"analysis.defer_others={defer}")
+        pipeline = ClipPipeline(clip, tools, now, StepClock(), Store(clip.clip_id, "one", earlier))
+        pipeline.decide(probe(clip.path))
+        return pipeline
+
+    eager, deferring = run(False), run(True)
+    assert (len(eager.analysis()["tracks"]), len(deferring.analysis()["tracks"])) == (2, tracks)
+    assert deferring.selection.stretches[0] == eager.selection.stretches[0]
+    assert len(deferring.selection.chosen) == tracks - 1
+    for late, early in zip(deferring.selection.chosen, eager.selection.chosen, strict=False):
+        assert "speaker_overlap_s" in late.window.statistics
+        assert late.window.statistics == pytest.approx(early.window.statistics, nan_ok=True)
 
 
 def test_a_crowd_is_not_taken_for_a_whole_census(clip, tools, first, tmp_path):
