@@ -45,7 +45,9 @@ def demo(
     ] = None,
     long: Annotated[
         bool,
-        typer.Option("--long", help="Afterwards, train longer on one video, and animate mirrored or reversed cuts of it."),
+        typer.Option(
+            "--long", help="Afterwards, train longer on one video, and animate mirrored or reversed cuts of it."
+        ),
     ] = False,
 ) -> None:
     """Build a dataset of a few real clips, and train a tiny model on it. Takes minutes, and downloads SigLIP (3.5 GB)."""

@@ -46,7 +46,8 @@ def files(folder, pattern="*"):
 def assert_same_export(made: Path, released: Path) -> None:
     found, expected = files(made), files(released)
     since_ab7da1a0 = {Path("README.md"), Path("relocate.py"), Path("faceloom-places.json")}
-    assert found.keys() - {Path("outcomes/.configuration")} == expected.keys() | since_ab7da1a0
+    optional = {Path("outcomes/.configuration")} - expected.keys()
+    assert found.keys() - optional == expected.keys() | since_ab7da1a0
     for name in expected:
         if name.suffix == ".mp4":
             assert alike(decode_video(found[name]), decode_video(expected[name]), 0.1), name

@@ -19,7 +19,7 @@ from pathlib import Path
 from faceloom.weights.models import model_path
 
 FOOTAGE = "demo/carphone_pristine.mp4"
-_NEW_FORMATS = {"c807b59b": "make_reviewed.py", "ab7da1a0": "make_revised.py"}
+_NEW_FORMATS = {"c807b59b": "make_reviewed.py", "ab7da1a0": "make_revised.py", "86f1cf37": "make_derived.py"}
 # As quick and as small as can be. A block has one clip.
 _SETTINGS = (
     *("character.min_face_px=40", "motion.min_head_range_deg=1", "crop.max_upscale=5", "window.min_frames=12"),

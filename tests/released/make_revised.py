@@ -63,18 +63,18 @@ def _hash_packed_arrays(dataset: Path) -> dict[str, str]:
     return hashes
 
 
-def _build_and_copy_unfinished(name: str) -> None:
+def build_and_copy_unfinished(command: tuple[str, ...], out: str, name: str) -> None:
     """The copy lacks only the ledger fragment that commits the new block."""
     save = DatasetRecord.save
 
     def copy_and_save(record, *arguments):
         if record.complete and not Path(name).exists():
-            shutil.copytree("revised", name)
+            shutil.copytree(out, name)
             ledger_path(Path(name, "dataset"), record.manifest.blocks - 1).unlink()
         save(record, *arguments)
 
     with patch.object(DatasetRecord, "save", copy_and_save):
-        _faceloom(*REVISED, "--out", "revised")
+        _faceloom(*command, "--out", out)
 
 
 def _make_builds() -> None:
@@ -94,12 +94,12 @@ def _make_builds() -> None:
     film("replaced.mp4", man[119::-1][:40])
     Path("cut.mp4").rename("renamed.mp4")
     list_footage(*LISTED)
-    _build_and_copy_unfinished("replacing")
+    build_and_copy_unfinished(REVISED, "revised", "replacing")
 
     (row,) = (row for row in read_samples(dataset).to_pylist() if row["source_key"] == "cut.mp4")
     moved = place_of(row | {"t0_s": 0.6, "t1_s": 0.6 + 17 / 16})
     saved(dataset, Decision(action="cut", of="clip", places=(moved,), others=(place_of(row, row["clip_id"]),)))
-    _build_and_copy_unfinished("cutting")
+    build_and_copy_unfinished(REVISED, "revised", "cutting")
     answers = {name: read_all_answers(Path(name, "dataset")) for name in BUILDS}
     Path("answers.json").write_text(json.dumps(answers, indent=1))
 

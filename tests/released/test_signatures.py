@@ -16,6 +16,7 @@ NOT_KEPT = {
     "70fac04": set(),
     "c807b59b": set(),
     "ab7da1a0": set(),
+    "86f1cf37": set(),
 }
 """The releases contradict each other here. docs/project/upgrading.md has the upgrade steps."""
 

@@ -40,7 +40,10 @@ class Fixed(Window):
 
 @pytest.fixture(scope="module")
 def siglip(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("siglip")
+    return save_siglip(tmp_path_factory.mktemp("siglip"))
+
+
+def save_siglip(folder):
     torch.manual_seed(0)
     tiny = {"hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2}
     text = {"vocab_size": len(WORDS), "max_position_embeddings": 12, **tiny}
