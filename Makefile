@@ -1,8 +1,8 @@
 # Every target first builds what it needs: a virtual environment in .venv, with the versions in constraints.txt.
 #   make demo          build a dataset of a few real clips and train on it, in five minutes; this downloads SigLIP
-#   make test          run the tests in three processes; each takes whole files, so that fixtures of a module are made once
-#   make test-quick    run the light tests of every package; tests/quick.py has the rule
-#   make test-slow     run the tests that `make test` leaves out because they take long and quicker ones cover most of them;
+#   make test          run the tests that add most, in a quarter of the time; tests/budget/deferred.txt lists the others
+#   make test-all      run both kinds; DEFERRED=run does that for test-lowest and test-newest
+#   make test-slow     run the tests that even test-all leaves out because they take long and quicker ones cover most of them;
 #                      this installs Slurm and eSpeak NG, and downloads SigLIP, and DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
 #   make test-newest   run the tests with the newest Python and libraries, and the wheel, in .venv/newest
@@ -16,6 +16,7 @@
 PYTHON ?= python3
 VENV := .venv
 CONSTRAINTS := constraints.txt
+DEFERRED := skip
 BIN := $(VENV)/bin
 # 3.11.2 is Debian 12's. LiteRT has no wheel for 3.15.
 PYTHONS := 3.11.2 3.12 3.13 3.14
@@ -37,7 +38,7 @@ SLURM_PROGRAMS := munged slurmctld slurmd sbatch
 # Where a model's makers cannot be reached, as in CI, tests and demo take a third party's copy with the same sha256.
 models demo test-install: export FACELOOM_THIRD_PARTY_MODELS ?= 1
 
-.PHONY: setup demo test test-quick test-slow test-lowest test-newest test-install test-pins bench docs lint models
+.PHONY: setup demo test test-all test-slow test-lowest test-newest test-install test-pins bench docs lint models
 .PHONY: machine graphics browser nginx slurm espeak
 
 setup: $(VENV)/installed
@@ -107,14 +108,14 @@ demo: $(VENV)/runnable
 	$(BIN)/faceloom demo
 
 # Tests wait for Ray half of the time, so there is one process more than CI has cores. More torch threads would not help.
+# Each process takes whole files, so that the fixtures of a module are made once.
 # Without bytecode, each of the hundreds of processes would compile the project again.
-suite = PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(1)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder --fork-server --durations 40
+suite = PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(1)/python -m pytest -n 3 --dist loadfile --no-loadscope-reorder --fork-server \
+	--durations 20 --deferred=$(DEFERRED)
 
-test: models browser nginx
+test-all: DEFERRED := run
+test test-all: models browser nginx
 	$(call suite,$(BIN))
-
-test-quick: models
-	PYTHONDONTWRITEBYTECODE= OMP_NUM_THREADS=1 $(BIN)/python -m pytest -p tests.quick -n 2 --dist loadfile -q
 
 test-slow: models slurm espeak
 	$(BIN)/faceloom models fetch siglip-so400m whisper-tiny

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tests.browser import Visit
     from tests.s3 import Endpoint
 
-pytest_plugins = ["tests.scratch", "tests.skips", "tests.fork_server"]
+pytest_plugins = ["tests.scratch", "tests.skips", "tests.fork_server", "tests.budget.deferring", "tests.budget.record"]
 
 # For the one slow test that needs a real model of the hub. Processes of pytest-xdist inherit it.
 os.environ.setdefault("USERS_HF_HUB_CACHE", os.environ.get("HF_HUB_CACHE", ""))

@@ -28,6 +28,7 @@ from types import ModuleType
 
 import pytest
 
+from tests.startup import probes
 from tests.startup.fork_client import ADDRESS
 
 _IMPORTED = (
@@ -139,6 +140,8 @@ def _become(files, program, numbers, variables, path, safe_path, line) -> None:
         _reopen_output()
         os.environ.clear()
         os.environ.update(variables)
+        if probes.HITS in variables:
+            probes.attach()
         sys.path[:], sys.orig_argv, tempfile.tempdir = path, line, None
         sys.modules["numpy"].random.seed()
         sys.modules["torch"].seed()

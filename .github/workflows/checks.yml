@@ -23,12 +23,13 @@ jobs:
       matrix:
         command: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[".ci/run"]' || '["make test-slow", "make test-lowest", "make test-newest"]') }}
+          && '["make lint test-pins test-install test-all"]'
+          || '["make test-slow", "make test-lowest DEFERRED=run", "make test-newest DEFERRED=run"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # As root on Debian, make installs the system packages itself.
     container:
-      image: python:${{ matrix.command == 'make test-newest' && '3.14' || '3.11' }}-bookworm
+      image: python:${{ contains(matrix.command, 'test-newest') && '3.14' || '3.11' }}-bookworm
       # Ray keeps its objects in /dev/shm. Tests kill drivers, so an init process must reap the workers.
       options: --init --shm-size 8g
       volumes:
@@ -42,14 +43,14 @@ jobs:
       - run: ${{ matrix.command }}
 
   pinned:
-    name: make test-quick, ${{ matrix.python }}, ${{ matrix.system }}
+    name: make test, ${{ matrix.python }}, ${{ matrix.system }}
     strategy:
       fail-fast: false
       matrix:
         system: [ubuntu-24.04, ubuntu-24.04-arm]
         python: ["3.11", "3.12", "3.13", "3.14"]
         exclude:
-          - { system: ubuntu-24.04, python: "3.11" } # .ci/run has all tests
+          - { system: ubuntu-24.04, python: "3.11" } # the job above has all tests
     runs-on: ${{ matrix.system }}
     timeout-minutes: 60
     container:
@@ -63,7 +64,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: make test-quick PYTHON=python${{ matrix.python }}
+      - run: make test PYTHON=python${{ matrix.python }}
 
   # The test suite needs Linux, so this job does what a user would.
   installed:

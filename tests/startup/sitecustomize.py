@@ -15,6 +15,11 @@ if __name__ == "sitecustomize" and os.environ.get("TESTS_FORK_SERVER"):
     hand_over()
     os.fsync = lambda _descriptor: None  # most files are then gone before they reach the disk
 
+if __name__ == "sitecustomize" and os.environ.get("TESTS_HITS"):
+    from probes import attach
+
+    attach()
+
 gc.set_threshold(10_000, 10, 30)
 
 
