@@ -76,7 +76,7 @@ class EarlierBuild:
         if not analysed_parts(self.dataset):
             return []
         config = recorded_config(DatasetRecord.load(self.dataset).config)
-        savings = [("census", "skim"), ("analysis", "compact"), ("crop", "yuv")]
+        savings = [("census", "skim"), ("analysis", "compact"), ("analysis", "defer_others"), ("crop", "yuv")]
         if config.flow.model != "none":
             savings.append(("flow", "quick"))
         if kept_out(self.dataset):  # its receipts name sources by their keys

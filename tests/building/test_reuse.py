@@ -93,11 +93,12 @@ def test_savings_that_would_repeat_earlier_work_stay_off_unless_the_user_sets_th
     def find_savings(*overrides, config=None):
         request = Request(footage, tmp_path / "new", reuse=old.parent, overrides=overrides, config=config)
         config = Setup(request, Console(quiet=True)).request.recipe.settings(Hardware([node(2, 16)]))
-        return config.census.skim, config.analysis.compact, config.crop.yuv, config.flow.quick
+        analysis = config.analysis
+        return config.census.skim, analysis.compact, config.crop.yuv, config.flow.quick, analysis.defer_others
 
     assert all(find_savings())
     write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
     assert not any(find_savings())
     (own := tmp_path / "own.yaml").write_text("curate: {census: {skim: true}, crop: {yuv: true}}")
-    assert find_savings(config=str(own)) == (True, False, True, False)
-    assert find_savings("analysis.compact=true") == (False, True, False, False)
+    assert find_savings(config=str(own)) == (True, False, True, False, False)
+    assert find_savings("analysis.compact=true") == (False, True, False, False, False)

@@ -103,6 +103,7 @@ def studio(tmp_path, monkeypatch):
     monkeypatch.setattr(_setup, "connect", lambda _: None)
     monkeypatch.setattr(_setup, "bring_to_node", lambda _: None)
     monkeypatch.setattr(LengthReader, "_of_files", lambda _, paths: [local_length_s(path, 90) for path in paths])
+    monkeypatch.setattr(running, "has_own_cluster", lambda: False)
     monkeypatch.setattr(running, "write_block", SimpleNamespace(remote=running.write_block._function))
     monkeypatch.setattr(running.Runner, "_measure_service", lambda _: None)
     monkeypatch.setattr(running.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: made.run(runner)))

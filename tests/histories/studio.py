@@ -146,6 +146,7 @@ def work_here(patch):
     patch.setattr(ray, "shutdown", lambda: None)
     patch.setattr(_audit_page, "update_page", lambda *_: None)
     patch.setattr(LengthReader, "_of_files", lambda _, paths: [local_length_s(path, 90) for path in paths])
+    patch.setattr(curating, "has_own_cluster", lambda: False)
     patch.setattr(curating, "write_block", SimpleNamespace(remote=curating.write_block._function))
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
