@@ -569,7 +569,7 @@ def _fingerprints(config: CurationConfig) -> dict[str, str]:
     choice = config.model_dump(
         mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies", "listing"}
     )
-    choice.get("analysis", {}).pop("defer_others", None)  # it changes no sample
+    choice.get("analysis", {}).pop("defer_others", None)  # a sample has the same bytes either way
     landmarker = sha256_of("face_landmarker")
     detector = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []

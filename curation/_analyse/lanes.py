@@ -344,7 +344,7 @@ class Analyst:
         try:
             overlays = self.footage.overlays(sampling, looks)
         except NotAnalysed:
-            return [replace(lane, ended=lane.ended or NOT_ANALYSED) for lane in lanes]
+            return [lane if lane.ended else replace(lane, ended=NOT_ANALYSED) for lane in lanes]
         return [
             lane if lane.followed is None else replace(lane, followed=replace(lane.followed, overlays=overlays))
             for lane in lanes

@@ -8,7 +8,7 @@ from typing import Protocol
 
 import numpy as np
 
-from faceloom.curation._audio.roles import other_voice
+from faceloom.curation._audio.roles import MEASURE, other_voice
 from faceloom.curation._clip_lengths import clip_s
 from faceloom.curation._clock import StepClock
 from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
@@ -69,7 +69,7 @@ class Judge:
         self._shots = Shots(clip, probed, config.character.max_gap, hear)
         self._reader, self.clock, self._prober = reader, clock, prober
         defers = config.analysis.defer_others
-        costly = {*_COSTLY, "speaker"} if defers else _COSTLY
+        costly = {*_COSTLY, MEASURE} if defers else _COSTLY
         first, self._costly = (_list_packaged(config) & names for names in (_FIRST, costly))
         self._measures = sorted(measures, key=lambda measure: measure.name not in first)
         self._all_statistics = all_statistics
