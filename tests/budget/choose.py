@@ -32,7 +32,8 @@ ALWAYS = (
     "tests/released/test_derived.py::test_it_is_read_as",
 )
 """The starts of ids."""
-_SHARE = 0.22  # of the whole run; the rest of a quarter is for new tests
+_SHARE = 0.15
+"""Of the whole run. On their own, the chosen tests take half as long again: no others warm their caches."""
 _CHEAP_S = 0.1
 # In new statements. A test asserts something of its own, even if it reaches nothing new.
 _FUNCTION_WORTH, _CASE_WORTH = 1.0, 0.1
