@@ -3,6 +3,7 @@
     PYTEST_ADDOPTS=--record=FOLDER make test-all && .venv/bin/python -m tests.budget.choose FOLDER
 
 It takes ``ALWAYS`` and the cheap tests. Then it takes the test that adds most per second, until the budget is spent.
+A test that came with a recent fix counts for more.
 """
 
 import json
@@ -15,6 +16,7 @@ import numpy as np
 from scipy.sparse import csr_array
 
 from tests.budget.deferring import write_deferred
+from tests.budget.regressions import find_regression_tests
 
 ALWAYS = (
     # The main jobs, on Ray and real video.
@@ -32,11 +34,12 @@ ALWAYS = (
     "tests/released/test_derived.py::test_it_is_read_as",
 )
 """The starts of ids."""
-_SHARE = 0.15
+_SHARE = 0.19
 """Of the whole run. On their own, the chosen tests take half as long again: no others warm their caches."""
 _CHEAP_S = 0.1
 # In new statements. A test asserts something of its own, even if it reaches nothing new.
 _FUNCTION_WORTH, _CASE_WORTH = 1.0, 0.1
+_REGRESSION_FACTOR = 150
 
 
 class Entry(NamedTuple):
@@ -71,11 +74,14 @@ def add_up(names: Collection[str], tests: Entries, fixtures: Entries) -> Entry:
     return Entry(sum(each.seconds for each in entries), set().union(*(each.statements for each in entries)))
 
 
-def choose_tests(tests: Entries, fixtures: Entries, always: Sequence[str], budget_s: float) -> set[str]:
+def choose_tests(
+    tests: Entries, fixtures: Entries, always: Sequence[str], budget_s: float, regressions: Collection[str] = ()
+) -> set[str]:
     names, numbers = sorted(tests), {name: number for number, name in enumerate(fixtures)}
     reaches = _tabulate(add_up([name], tests, fixtures).statements for name in names).tocsc()
     needs = _tabulate(([numbers[each] for each in tests[name].fixtures] for name in names), len(numbers))
     functions = np.unique([name.partition("[")[0] for name in names], return_inverse=True)[1]
+    factors = np.array([_REGRESSION_FACTOR if name.partition("[")[0] in regressions else 1 for name in names])
     own_s = np.array([tests[name].seconds for name in names])
     unpaid_s = np.array([each.seconds for each in fixtures.values()], float)
     chosen, taken = np.zeros(len(names), bool), np.array([name.startswith(tuple(always)) for name in names])
@@ -89,7 +95,9 @@ def choose_tests(tests: Entries, fixtures: Entries, always: Sequence[str], budge
         if not (fits := ~chosen & (cost_s <= budget_s)).any():
             return {names[at] for at in np.flatnonzero(chosen)}
         if not (taken := fits & (cost_s < _CHEAP_S)).any():
-            worth = reaches.sum(axis=1) + np.where(np.isin(functions, functions[chosen]), _CASE_WORTH, _FUNCTION_WORTH)
+            worth = reaches.sum(axis=1) + factors * np.where(
+                np.isin(functions, functions[chosen]), _CASE_WORTH, _FUNCTION_WORTH
+            )
             # A fixture may pay only because many tests share it.
             shared_s = own_s + needs @ (unpaid_s / np.sqrt(np.maximum(needs.sum(axis=0), 1)))
             taken[np.argmax(fits * worth / shared_s)] = True
@@ -105,8 +113,9 @@ def _tabulate(rows: Iterable[Collection[int]], columns: int | None = None) -> cs
 def main() -> None:
     tests, fixtures = read_record(Path(sys.argv[1]))
     whole = add_up(tests, tests, fixtures)
-    chosen = choose_tests(tests, fixtures, ALWAYS, _SHARE * whole.seconds)
-    write_deferred(Path(__file__).parents[2], tests.keys() - chosen)
+    root = Path(__file__).parents[2]
+    chosen = choose_tests(tests, fixtures, ALWAYS, _SHARE * whole.seconds, find_regression_tests(root))
+    write_deferred(root, tests.keys() - chosen)
     part = add_up(chosen, tests, fixtures)
     for unit, some, every in (
         ("tests", len(chosen), len(tests)),

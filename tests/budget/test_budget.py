@@ -95,6 +95,7 @@ def test_the_choice_pays_a_fixture_once_and_prefers_new_statements():
     }
     chosen = choose_tests(tests, {"dear": Entry(4, [])}, ["c::"], 20)
     assert chosen == {"a::first", "a::second", "b::adds", "c::wanted"}
+    assert "b::repeats" in choose_tests(tests, {"dear": Entry(4, [])}, ["c::"], 20, {"b::repeats"})
 
 
 def test_the_main_jobs_and_the_promises_are_not_deferred():
