@@ -5,15 +5,21 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.config import CurationConfig, kept_defaults
+from faceloom.curation.manifest.clips import Manifest
+from faceloom.curation.manifest.ingest import _printable
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.redecide import StatisticColumns
 from faceloom.host._plural import counted
 from faceloom.shards._contents.clips import ClipTable
+from faceloom.shards._format.receipts import _PERSONS, KeptOut
 from faceloom.shards.schema import HEIGHT
+
+_NAMED = 10
 
 
 def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
@@ -23,6 +29,7 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if plan.additions is not None and plan.additions.refused:
         clips = counted(plan.additions.refused, "clip")
         yield f"{plan.out} takes nothing more from {clips} of {plan.manifest.path}, taken down wholly or in part"
+        yield from _name_withheld(plan._listed, plan.additions.taken_down)
     if plan.finished:
         return
     if unused := plan.manifest.unused:
@@ -31,6 +38,25 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
         yield note
     if plan.config.people.find and not plan.config.run.store_analysis:
         yield "people.find has no effect, because embeddings are kept in the analysis; add --set run.store_analysis=true"
+
+
+def _name_withheld(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
+    """The rows that stay out for their person's name alone."""
+    if not (taken_down.knows("person") or taken_down.knows("name")):
+        return
+    withheld = {}
+    for _, rows in manifest._rows(None, ["dataset", "source_key", *_PERSONS]):
+        for column in _PERSONS:
+            names = pa.array(filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type)
+            for row in rows.filter(pc.is_in(rows[column], names)).to_pylist():
+                if not taken_down.has({name: row[name] for name in ("dataset", "source_key")}):
+                    withheld[_printable(f"{row['source_key']} ({row[column]})")] = None
+    if withheld:
+        more = f", … {len(withheld):,} in all" if len(withheld) > _NAMED else ""
+        yield (
+            f"{', '.join(list(withheld)[:_NAMED])}{more}: withheld, because a person of this name was taken down; if this "
+            "is somebody else, give them another name in the list"
+        )
 
 
 def why_not_kept(row: Mapping[str, Any], config: CurationConfig | None = None) -> str:

@@ -121,6 +121,10 @@ class Runner:
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(committed_parts(plan.out)))
+        if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:  # no block would replace these
+            from faceloom.shards._removing.removal import _remove_unfinished_blocks
+
+            _remove_unfinished_blocks(plan.out)
         if plan.record_name != RECORD_NAME:  # the old record stays in force, and may list blocks that are written again
             remove_volumes(plan.out, set(range(DatasetRecord.load(plan.out).manifest.blocks)) - plan.done)
         record = plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()})

@@ -168,9 +168,8 @@ class FaceWork:
                     refuse_long(clip, probed)
                 probed, unused = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
-            fields_of = (
-                partial(self._earlier.fields_of, self._earlier.id_of(clip), config.storage) if self._earlier else None
-            )
+            origin = self._earlier and self._earlier.choose(clip)
+            fields_of = partial(origin.fields_of, origin.id_of(clip), config.storage) if origin else None
             cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
             export = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
             pipeline = ClipPipeline(clip, self._tools, config, clock, store, fields_of, cuts, export)
@@ -231,7 +230,7 @@ class FaceWork:
         if self._earlier is None:
             return Store(clip.clip_id, source), None
         with attempts(self._config.storage):
-            tables, reuse = self._earlier.find(clip, source)
+            tables, reuse = self._earlier.choose(clip).find(clip, source)
         return Store(clip.clip_id, source, tables), reuse
 
     def _to_store(self) -> list[Tables | None]:

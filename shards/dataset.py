@@ -258,8 +258,9 @@ class DatasetRecord(SealedRecord):
         if not self.complete or not (root / NEXT_RECORD_NAME).exists():
             return self
         latest = self.load(root, NEXT_RECORD_NAME)
-        # A run that ended just before it could remove its own record is complete.
-        return self if latest.manifest == self.manifest else latest
+        # A run that ended just before it could remove its own record is complete, whatever has changed since.
+        is_past = bool(latest.continues) and latest.continues[-1] in self.continues
+        return self if is_past or latest.manifest == self.manifest else latest
 
     @classmethod
     def load_complete(cls, root: AnyPath) -> "DatasetRecord":

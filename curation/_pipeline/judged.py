@@ -1,9 +1,10 @@
 """Opens the source of a row of the ledger, and only if it is still the file that was judged."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
-from functools import lru_cache
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -11,10 +12,11 @@ import pyarrow as pa
 
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.comparing import shows_sample
-from faceloom.curation._pipeline.fetch import RESTORE, SourceChangedError, _Sources
+from faceloom.curation._pipeline.fetch import RESTORE, FetchError, SourceChangedError, _Sources
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.footage.video import Probe, VideoError
 from faceloom.curation.manifest.clips import Clip
+from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.sources import Moves
 from faceloom.shards._format.stored_checksums import read_block_checksums
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
@@ -110,6 +112,32 @@ class Finder:
             sample = row["clip_id"] if row["outcome"] == "kept" else None
             traces = _Traces(self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf)
         return Judged(clip, row["file_checksum"], traces, self._config.video.salvage)
+
+
+class Duplicates:
+    """The files that the dataset ``root`` has rejected for having the bytes of another source. They can stand in for it."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def probe(self, judged: Judged, sources: _Sources, clock: StepClock) -> Probe:
+        """As :meth:`Judged.probe`. Only if that fails is the ledger read."""
+        try:
+            return judged.probe(sources, clock)
+        except (VideoError, FetchError):
+            for path in self._paths.get((judged.clip.dataset, judged.clip.source_key), ()):
+                with suppress(VideoError, FetchError):
+                    return replace(judged, clip=replace(judged.clip, path=path)).probe(sources, StepClock())
+            raise
+
+    @cached_property
+    def _paths(self) -> dict[tuple[str, str], set[str]]:
+        paths, moves = defaultdict(set), Moves(self._root)
+        for _, rows in ClipTable(self._root).blocks(["dataset", "source_key", "path", "duplicate_of"]):
+            if "duplicate_of" in rows.column_names:
+                for row in moves.follow(rows.filter(rows["duplicate_of"].is_valid())).to_pylist():
+                    paths[row["dataset"], row["duplicate_of"]].add(row["path"])
+        return paths
 
 
 class Opener:

@@ -57,9 +57,11 @@ class Earlier:
     """The groups of fields that the new build makes in the same way."""
     cuts: Mapping[str, Sequence[Decision]] = field(default_factory=dict)
     """What reviewers have cut of a clip, by its id without a revision."""
+    others: tuple["Earlier", ...] = ()
+    """Further builds, for the clips that this one lacks."""
 
     @classmethod
-    def of(cls, dataset: Path) -> "Earlier":
+    def of(cls, dataset: Path, *others: Path) -> "Earlier":
         """Reads the ids in its ledger. Raises :class:`UserError` if a fragment cannot be read."""
         parts = sorted(set(analysed_parts(dataset)).intersection(committed_parts(dataset)))
         record, by_part, revised = DatasetRecord.load(dataset), [], {}
@@ -74,11 +76,24 @@ class Earlier:
         order = np.argsort(ids)
         numbers = np.repeat(np.array(parts, np.int32), [*map(len, by_part)])
         indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
-        return cls(str(dataset.absolute()), ids[order], numbers[order], dict(record.fingerprints), indexes, revised)
+        return cls(
+            str(dataset.absolute()),
+            ids[order],
+            numbers[order],
+            dict(record.fingerprints),
+            indexes,
+            revised,
+            others=tuple(map(cls.of, others)),
+        )
 
     def for_build(self, fingerprints: Mapping[str, str]) -> "Earlier":
         """As a new build with these ``fingerprints`` may use it."""
-        return replace(self, alike=frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items()))
+        alike = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())
+        return replace(self, alike=alike, others=tuple(each.for_build(fingerprints) for each in self.others))
+
+    def choose(self, clip: Clip) -> "Earlier":
+        """The first build that has analysed ``clip``, or else this one."""
+        return next((each for each in (self, *self.others) if each.part_of(each.id_of(clip)) is not None), self)
 
     def id_of(self, clip: Clip) -> str:
         """The id under which ``clip`` was decided last, if it was."""

@@ -27,7 +27,7 @@ from faceloom.shards._format.writer import write_layer
 from faceloom.shards._repairing.damage import find_damaged
 from faceloom.shards._repairing.swapping import read_prepared, swap_blocks
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.layers import layer_command, layer_names
+from faceloom.shards.layers import layer_command, layer_ledger_path, layer_names
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
@@ -71,7 +71,11 @@ def repair_blocks(
     lines = [f"repaired {name_blocks(parts)} from the footage"]
     if DatasetRecord.load(root) != record:
         lines.append("note: the result has other bytes than before, so the dataset has a new checksum")
-        lines += [f"note: run the same `{layer_command(root, name)}` command again" for name in layer_names(root)]
+        lines += [
+            f"note: run the same `{layer_command(root, name)}` command again"
+            for name in layer_names(root)
+            if not all(layer_ledger_path(root, name, part).exists() for part in parts)
+        ]
     return lines
 
 

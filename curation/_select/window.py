@@ -29,10 +29,11 @@ class WindowConfig(Section):
     per_minute: int | None = Field(None, ge=1, exclude_if=lambda limit: limit is None)
     """With ``tile``: maximum number of samples per minute of a clip or piece. Those that move most are chosen."""
     stride: int = Field(25, ge=1)
-    """Frames between the starts of candidate windows. At 25, neighbours share 24 of 49 frames, and both may be chosen."""
+    """Without ``tile``, so not in a build: frames between the starts of candidate windows. At 25, neighbours share 24 of 49
+    frames, and both may be chosen."""
     avoid_extremes: bool = Field(True, exclude_if=lambda avoid: not avoid)
-    """If no window passes, also try those between extreme moments: the head is turned too far, moves too fast, leaves the
-    picture or is covered."""
+    """Without ``tile``, so not in a build: if no window passes, also try windows between extreme moments. The head is then
+    turned too far, moves too fast, leaves the picture or is covered."""
     longer_s: float = Field(0.0, ge=0, le=10, exclude_if=lambda longer: longer == 0)
     """Duration of a longer part of the same shot that is looked for around each sample, in seconds: for `faceloom
     export-clips`, which cuts clips from the source again. All rules must hold there, too. 0 turns this off."""

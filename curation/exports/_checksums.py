@@ -5,7 +5,7 @@ record does not list them, since they come later: a file is trusted only if it h
 A clip appears only as a hash of its id, and counts only while the export's outcomes list it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -39,9 +39,9 @@ class Checksums:
     earlier: pa.Table
 
     @classmethod
-    def of(cls, dataset: Path, earlier_dataset: Path | None = None, earlier_export: Path | None = None) -> "Checksums":
-        """What cannot be read of the earlier build is left out."""
-        parts = [] if earlier_dataset is None or earlier_export is None else _files(earlier_dataset, earlier_export)
+    def of(cls, dataset: Path, exports: Mapping[Path, Path] | None = None) -> "Checksums":
+        """``exports`` are the earlier ones, by their datasets. What cannot be read of them is left out."""
+        parts = [table for each in (exports or {}).items() for table in _files(*each)]
         return cls(dataset, pa.concat_tables([EARLIER_SCHEMA.empty_table(), *parts]).sort_by("key").combine_chunks())
 
     def remove_unfinished_writes(self) -> None:

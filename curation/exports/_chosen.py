@@ -6,7 +6,8 @@ taken down, or copies are found. What was chosen stays. Only parts that are new 
 The samples that were unwanted at the time, such as other people's, are stored too. If there are more of them later, other
 clips take their place. If some are wanted again, all clips are chosen afresh: else there would be no room for them.
 A drop does neither, since the reviewer has seen the clips as they are: a dropped clip keeps its place. One that was dropped
-before the choice may take what room is left once it is restored. What a reviewer has cut is always chosen.
+before the choice may take what room is left once it is restored, and so may a clip that comes to meet ``--where``.
+What a reviewer has cut is always chosen.
 """
 
 from collections.abc import Collection, Sequence
@@ -19,6 +20,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.curation._clip_lengths import _ROUNDED_S
+from faceloom.curation.exports._states import UNCHOSEN
 from faceloom.curation.exports.outcomes import _read_fragments
 from faceloom.errors import UserError
 from faceloom.shards._contents.clips import ClipTable
@@ -75,7 +77,7 @@ def select(
     fitting = np.searchsorted(seconds, traits.seconds + _ROUNDED_S, "right")
     traits = replace(traits, seconds=np.array(seconds)[np.maximum(fitting - 1, 0)])
     table = SampleTable(dataset, base)
-    allowed = samples_meeting(table, traits, where)
+    allowed = samples_meeting(table, traits, where, may_be_none=bool(done))
     ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset, range(base.manifest.blocks)).samples()]
     stored, decided = _read(out) or (pa.table({"clip_id": pa.array([], pa.string())}), 0)
     was_unwanted = was_dropped = np.zeros(len(traits), bool)
@@ -83,8 +85,6 @@ def select(
         was_unwanted = traits.among(stored["clip_id"].filter(pc.invert(stored["chosen"])))
         was_dropped = traits.among(stored["clip_id"].filter(pc.is_null(stored["chosen"])))
     before = traits.among(stored["clip_id"]) & ~was_unwanted & ~was_dropped
-    if np.any(before & ~allowed):
-        raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
     left_out = table.left_out()
     is_dropped = traits.among(table.sources.dropped["clip_id"])
     is_unwanted = (traits.among(unwanted(left_out)) & ~is_dropped) | (is_dropped & was_unwanted)
@@ -94,7 +94,7 @@ def select(
     )
     afresh = not decided or np.any(was_unwanted & allowed)
     new = allowed & ~is_dropped
-    if not afresh and not np.any(before & is_unwanted):
+    if not afresh and not np.any(before & ~allowed):
         new &= traits.among(pa.chunked_array(ids[decided:], pa.string())) | was_dropped
     before = np.zeros(len(traits), bool) if afresh else before & allowed
     before |= allowed & ~is_dropped & traits.among(read_cut_samples(dataset, Replaced(dataset, base))["clip_id"])
@@ -107,16 +107,23 @@ def select(
     )
     chosen = frozenset(traits.clip_id.filter(taken).to_pylist())
     parts = tuple(chosen.intersection(of_part.to_pylist()) for of_part in ids)
-    if not decided and any(
-        set(rows["clip_id"].to_pylist()) != parts[part] for part, rows in _read_fragments(out, done, ["clip_id"])
-    ):
+    if not decided and any(held != parts[part] for part, held in read_held(out, done).items()):
         raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
     notes = choice_lines(traits, selection, allowed & ~is_dropped, taken & ~is_dropped)
     if not afresh:
         # The caps need not be why there is less: what was taken down is not replaced.
         notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
-    others = (tuple(traits.clip_id.filter(each).to_pylist()) for each in (is_unwanted, is_dropped & allowed & ~taken))
+    waiting = (is_dropped | ~allowed) & ~is_unwanted & ~taken
+    others = (tuple(traits.clip_id.filter(each).to_pylist()) for each in (is_unwanted, waiting))
     return Choice(parts, notes, *others)
+
+
+def read_held(out: Path, parts: Collection[int]) -> dict[int, frozenset[str]]:
+    """The clips that were chosen when each of these committed ``parts`` was last updated."""
+    return {
+        part: frozenset(rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN)).to_pylist())
+        for part, rows in _read_fragments(out, parts, ["clip_id", "message"])
+    }
 
 
 def forget_taken_down(dataset: Path, out: Path) -> None:

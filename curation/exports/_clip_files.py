@@ -12,14 +12,16 @@ from functools import partial
 from itertools import chain
 from pathlib import Path
 
+import pyarrow.compute as pc
+
 from faceloom.curation.exports._clip_ids import ClipIds
 from faceloom.curation.exports._mirror import OUTCOMES
 from faceloom.curation.exports._s3 import remove_many
-from faceloom.curation.exports._states import State
+from faceloom.curation.exports._states import KEPT_ASIDE, LOST, State
 from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
-from faceloom.curation.exports.outcomes import _find_clips
+from faceloom.curation.exports.outcomes import _find_clips, _read_fragments
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import storage
@@ -131,28 +133,72 @@ def recover(out: Path, target: Target) -> None:
 
 def follow_rows(
     out: Path, target: Target, is_stray: Callable[[str], bool] = lambda _: True, changed: Set[str] | None = None
-) -> None:
+) -> int:
     """Put each file where its row says. A file without a place goes if its clip ``is_stray``, waits or has ``changed``.
 
-    This lists the whole export, unless that is remote and the ``changed`` clips are given.
+    This lists the whole export, unless that is remote and the ``changed`` clips are given. Returns the number of
+    files that it has moved or deleted.
     """
     listed = ClipIds(chain(_find_clips(out, outcome=State.EXPORTED), (each.still_id for each in list_stills(out))))
-    aside = set(_find_clips(out, stage=State.ASIDE))
     void = {*_find_clips(out, stage=State.WAITING), *(changed or ())}
-    files = name_files(out, target, changed) if is_remote(out) and changed is not None else list_files(out, target)
+    shelved = {name: clip for clip, name in list_files(out / ASIDE, target)}
+    aside, stays = _read_aside(out, target, set(shelved.values()))
+    twice = set()
+
+    def look() -> Iterator[tuple[str, str]]:
+        for clip, name in list_files(out, target):
+            if name in shelved:  # as after a kill while a clip was mended; the file in the right place is the row's
+                twice.add(name)
+            yield clip, name
+
+    files = name_files(out, target, changed) if is_remote(out) and changed is not None else look()
     moves: list[Move] = [
-        (name, f"{ASIDE}/{name}" if clip in aside else None)
+        (name, f"{ASIDE}/{name}" if clip in aside and name not in twice and stays(clip, name) else None)
         for clip, name in listed.skip(files)
         if clip in aside or clip in void or is_stray(clip)
     ]
-    for clip, name in list_files(out / ASIDE, target):
-        if clip not in aside:
-            moves.append((f"{ASIDE}/{name}", name if clip in listed else None))
+    for name, clip in shelved.items():
+        if clip not in aside or not stays(clip, name):
+            moves.append(
+                (f"{ASIDE}/{name}", name if clip in listed and name not in twice and stays(clip, name) else None)
+            )
     remove_unfinished(out, target)
     move_files(out, moves)
     for folder in () if is_remote(out) else sorted((out / ASIDE).glob("**/"), reverse=True):
         with suppress(OSError):  # it is not empty
             folder.rmdir()
+    return len(moves)
+
+
+def _read_aside(out: Path, target: Target, shelved: Set[str]) -> tuple[set[str], Callable[[str, str], bool]]:
+    """The clips that are set aside, and a test of whether a file of these or of the ``shelved`` clips agrees with its row."""
+    aside, bereft, waiting, voiceless = set[str](), set[str](), set[str](), set[str]()
+    for _, rows in _read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
+        for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
+            if row["stage"] in KEPT_ASIDE:
+                aside.add(row["clip_id"])
+            if row["stage"] == State.BEREFT:
+                bereft.add(row["clip_id"])
+            if row["message"] == LOST:
+                waiting.add(row["clip_id"])
+        if "voice" in target.parts:
+            silent = rows["clip_id"].filter(rows["voice_sample"].is_null()).to_pylist()
+            voiceless.update(clip for clip in silent if clip in aside or clip in shelved)
+
+    def stays(clip: str, name: str) -> bool:
+        if clip in bereft:
+            return name in target._own_files(clip)
+        if clip in voiceless and name == target.file("voice", clip):
+            return False
+        return clip not in waiting or name in target._files(clip)  # the trainer's cache has the old reference
+
+    return aside, stays
+
+
+def remove_mended(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
+    """Delete what was set aside of the clips that have new files, and new rows."""
+    mended = (cut.clip.clip_id for cut in cuts if cut.clip._aside and not (cut.failure or cut.unfit))
+    remove_many([out / ASIDE / name for clip in mended for name in target._files(clip)])
 
 
 def _inner(target: Target, cache: str) -> str | None:

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.curation.exports._checksums import Checksums
-from faceloom.curation.exports._clip_files import remove_strays
+from faceloom.curation.exports._clip_files import remove_mended, remove_strays
 from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.outcomes import _find_fragment, write_fragment
@@ -29,7 +29,7 @@ class Committer:
     storage: StorageConfig
 
     def commit(self, part: int, cuts: Sequence[Cut]) -> Committed:
-        """Write the part's checksums, and last its fragment. This may be repeated."""
+        """Write the part's checksums, and then its fragment. This may be repeated."""
         record, target = self.record, self.record.target
         with attempts(self.storage):
             if self.dataset is not None:
@@ -37,4 +37,5 @@ class Committer:
             remove_strays(self.out, target, cuts)
             columns = record.crops is not None, bool(record.shorter), record.references, target.speech is not None
             write_fragment(self.out, part, cuts, *columns, silence=record.silent_share is not None)
+            remove_mended(self.out, target, cuts)
         return Committed(sum(cut._written.copied for cut in cuts if cut._written))

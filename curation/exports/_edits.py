@@ -11,7 +11,7 @@ from faceloom.curation.exports._recipes import DATASET, MUSUBI_LISTS
 from faceloom.curation.exports._relocate import SCRIPT, find_configurations, read_places
 from faceloom.curation.exports._storage import as_trainer_sees, find_bytes, find_files, keep_copy, open_file
 from faceloom.curation.exports.outcomes import exported_clips
-from faceloom.curation.exports.targets import Target
+from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.shards._format.storage import map_parts, read_bytes, remove_files
 from faceloom.storage.location import is_remote
 
@@ -38,7 +38,8 @@ def keep_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) -> 
     """Copy the text files that differ from these ``prompts`` by clip id. Returns the copies."""
     if target._packed:
         return []
-    files = [(out / target.file("caption", clip), text) for clip, text in prompts.items() if target.loader.beside]
+    names = [(target.file("caption", clip), text) for clip, text in prompts.items() if target.loader.beside]
+    files = [(folder / name, text) for name, text in names for folder in (out, out / ASIDE)]
     edited = map_parts(out, lambda at: is_edited(*files[at]), range(len(files)))
     return [keep_copy(out, file) for file, _ in compress(files, edited)]
 

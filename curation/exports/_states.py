@@ -9,6 +9,7 @@ from faceloom.curation._pipeline.fetch import SourceChangedError
 from faceloom.shards._format.left_out import DROPPED, REASONS, REPLACED
 
 LOST = "has lost its reference image or voice, until the export is run again"
+UNCHOSEN = "is no longer chosen by --where, the caps or --take"
 
 
 class State(StrEnum):
@@ -17,7 +18,9 @@ class State(StrEnum):
     EXPORTED = "exported"
     FAILED = "failed"
     ASIDE = "set aside"
-    """Dropped or replaced after it was cut. Its row keeps all that is needed to bring it back."""
+    """Left out after it was cut. Its row keeps all that is needed to bring it back."""
+    BEREFT = "bereft"
+    """The same without its reference image, voice and other video, because the dataset has lost the origin of one."""
     DROPPED = "dropped"
     UNWANTED = "unwanted"
     """A worse copy, or a person who was not chosen."""
@@ -28,7 +31,8 @@ class State(StrEnum):
     WAITING = "waiting"
 
 
-WITH_FILES = State.EXPORTED, State.ASIDE
+KEPT_ASIDE = State.ASIDE, State.BEREFT
+WITH_FILES = State.EXPORTED, *KEPT_ASIDE
 
 
 class Reason(NamedTuple):
@@ -47,6 +51,11 @@ def read_state(row: Mapping[str, object]) -> State:
     if (message := str(row["message"])).startswith(REASONS):
         return State.DROPPED if message.endswith((DROPPED, REPLACED)) else State.UNWANTED
     return State.WAITING if message == LOST else State.UNFIT
+
+
+def is_waiting(row: Mapping[str, object]) -> bool:
+    """Whether the next run must cut the clip, or mend it."""
+    return row["message"] == LOST or read_state(row) is State.WAITING
 
 
 def is_refused(stage: str, error: str, has_clips: bool = True) -> bool:

@@ -51,6 +51,8 @@ class KeptClip:
     """If it is left out."""
     _silence: str | None = None
     """``silent`` or ``listening``, if the export has a share of such clips and this is one."""
+    _aside: Mapping[str, Any] | None = None
+    """Its row of ``outcomes/``, if it has files that are set aside."""
 
 
 @dataclass(frozen=True)

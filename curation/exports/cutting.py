@@ -19,14 +19,14 @@ from faceloom.curation._clock import StepClock
 from faceloom.curation._framing.crop import render_window
 from faceloom.curation._framing.planes import Cropper
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _Sources
-from faceloom.curation._pipeline.judged import Judged
+from faceloom.curation._pipeline.judged import Duplicates, Judged
 from faceloom.curation._self_test import check_video
 from faceloom.curation.exports._copying import Written, copy_or_write
 from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._landmarks import FACE_MODELS, MEASURED, FaceFollower, write_measured
 from faceloom.curation.exports._poses import POSE_MODELS, Poses, draw, in_crop, points_file
 from faceloom.curation.exports._precuts import Stored, can_precut_videos, precut_path, remove_precuts
-from faceloom.curation.exports._references.origins import Kind, Origin
+from faceloom.curation.exports._references.origins import Kind, Origin, replace_origins
 from faceloom.curation.exports._references.taking import Taker
 from faceloom.curation.exports._reframing import Reframer, Shapes, stored_frame
 from faceloom.curation.exports._repeats import RepeatWatch, share_foreseen, share_in, too_few_frames
@@ -37,9 +37,11 @@ from faceloom.curation.exports._timeline import (
     as_curated,
     on_timeline,
     shown_frames,
+    sound_start_s,
     window_of,
     with_audio,
 )
+from faceloom.curation.exports._updating.mending import read_aside, take_own_frame
 from faceloom.curation.exports._words import prompt, with_references, with_silence
 from faceloom.curation.exports.drivers import same_moments, window_around
 from faceloom.curation.exports.faces import _mesh_boxes, cut_face, face_boxes
@@ -121,6 +123,7 @@ class ClipCutter:
         self._poses = Poses() if _has_skeleton(target) else None
         self._measured = sorted(target.parts & MEASURED)
         self._taker = Taker(self._root, storage, shapes, self._reframer)
+        self._duplicates = Duplicates(self._root)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of the clip. There is no payload."""
@@ -157,7 +160,12 @@ class ClipCutter:
         target = self._target
         with clock.step("read"):
             sample = self._field(kept, "meta.json")
-        take = self._take(kept, sample, clock)
+        try:
+            take = self._take(kept, sample, clock)
+        except (VideoError, FetchError):
+            if not (mended := self._mend(kept, sample)):
+                raise
+            return mended
         kept = _judge_voices(kept, take.meta)
         for name in names:
             make_folder((self._out / name).parent)
@@ -165,7 +173,7 @@ class ClipCutter:
             track = self._track(take)
             if "sound" in target.parts:
                 self._write_sound(take)
-            voice = self._voice(take)
+            voice = self._voice(kept, take.sound_start_s, take.frames)
         with clock.step("driver"):
             if target.paired:
                 self._write_driver(take, clock)
@@ -180,6 +188,34 @@ class ClipCutter:
             kept = self._with_prompt(kept, take.sound_start_s, take.frames, has_voice=voice is not None)
             self._write_caption(kept, replace(take, kept=kept).describe(target.fps, origins) if target.together else {})
         return Cut(kept, None, None, take.crop.size, written, take.frames, origins, take.kept.caption)
+
+    def _mend(self, kept: KeptClip, sample: dict[str, Any]) -> Cut | None:
+        """Give a clip whose source is gone the files that are set aside, and new references. None if a file is missing."""
+        target, row, candidates = self._target, kept._aside, kept._candidates
+        if row is None or (files := read_aside(self._export, target, kept.clip_id)) is None:
+            return None
+        size, frames = (row.get("width", WIDTH), row.get("height", HEIGHT)), row.get("frames", self._lengths[-1])
+        meta = long_enough(sample, target.fps, self._lengths[-1])
+        prompted, start_s = _judge_voices(kept, meta), sound_start_s(meta)
+        voice = self._voice(kept, start_s, frames)
+        for name in target._files(kept.clip_id):
+            make_folder((self._out / name).parent)
+        for name, data in files.items():
+            write_atomic(self._out / name, data)
+        origins: dict[Kind, Origin] = {}
+        if "reference" in target.parts:
+            found = self._taker.image(kept.clip_id, candidates, size, target.fps) if candidates else None
+            image, origin = found or take_own_frame(self._path("video", kept), kept, sample, meta["pts_s"][0])
+            _write_image(self._path("reference", kept), image)
+            if candidates:
+                origins["reference"] = origin
+        if voice is not None:
+            sound, rate, origins["voice"] = voice
+            _write_wav(self._path("voice", kept), sound, rate)
+        prompted = self._with_prompt(prompted, start_s, frames, has_voice=voice is not None)
+        details = json.loads(replace_origins(files.get(target.file("caption", kept.clip_id), b"{}"), origins))
+        self._write_caption(prompted, details | {"caption": prompted.caption})
+        return Cut(prompted, None, None, size, None, frames, origins, kept.caption)
 
     def _take_precut(self, kept: KeptClip, sample: dict[str, Any]) -> Written | None:
         """None if no intact one waits. Only a build's export, which has checksums, may take them."""
@@ -242,7 +278,7 @@ class ClipCutter:
             landmarks = self._field(kept, "landmarks.u16.npy")
             if self._shapes is None:  # black bars are refused without fetching anything
                 window_of(long_enough(sample, self._target.fps, self._lengths[-1]))
-        probed = (kept._judged or Judged(kept.clip)).probe(self._sources, clock)
+        probed = self._duplicates.probe(kept._judged or Judged(kept.clip), self._sources, clock)
         return self._choose(kept, sample, landmarks, probed, clock)
 
     def _choose(
@@ -409,13 +445,13 @@ class ClipCutter:
         if (sound := self._sound(take, self._target.delay, SOUND_RATE, 1)) is not None:
             _write_wav(self._path("sound", take.kept), sound, SOUND_RATE)
 
-    def _voice(self, take: Take) -> tuple[NDArray[np.float32], int, Origin] | None:
+    def _voice(self, kept: KeptClip, start_s: float, frames: int) -> tuple[NDArray[np.float32], int, Origin] | None:
         """The voice from another clip and its rate. Raises :class:`UnfitError` if the trainer needs one in vain."""
-        target, candidates = self._target, take.kept._candidates
+        target, candidates = self._target, kept._candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
-        own_s, rate = (take.sound_start_s, take.sound_start_s + take.frames / target.fps), target.track[0]
-        found = self._taker.voice(take.kept.clip, own_s, candidates, rate)
+        own_s, rate = (start_s, start_s + frames / target.fps), target.track[0]
+        found = self._taker.voice(kept.clip, own_s, candidates, rate)
         if found is None and not target.names_references:
             raise UnfitError("no other clip has the person's voice alone, without other voices or music")
         return found and (found[0], rate, found[1])
@@ -434,8 +470,7 @@ class ClipCutter:
             other = self._near(kept)
             return take.name_origin(other, _reference_at(other, take.probed))
         image, origin = found or self._reference(take)
-        quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
-        write_atomic(path, cv2.imencode(path.suffix, image[..., ::-1], quality)[1].tobytes())
+        _write_image(path, image)
         return origin if kept._candidates else None
 
     def _near(self, kept: KeptClip) -> Any:
@@ -503,6 +538,11 @@ def _video(
         Mp4Writer(stream, fps, blocks, crf=how.crf, preset=how.preset, sound_rate=rate, quick=how.quick) as writer,
     ):
         yield writer
+
+
+def _write_image(path: Path, rgb: NDArray[np.uint8]) -> None:
+    quality = [] if path.suffix == ".png" else [cv2.IMWRITE_JPEG_QUALITY, 95]  # OpenCV warns of it for a PNG
+    write_atomic(path, cv2.imencode(path.suffix, rgb[..., ::-1], quality)[1].tobytes())
 
 
 def _write_wav(path: Path, sound: NDArray[np.float32], rate: int) -> None:

@@ -19,7 +19,7 @@ from faceloom.curation.exports._frames import Lengths, parse_frames
 from faceloom.curation.exports._mirror import OUTCOMES, mirror
 from faceloom.curation.exports._record import RECORD, ExportRecord
 from faceloom.curation.exports._references import origins
-from faceloom.curation.exports._states import State, read_state
+from faceloom.curation.exports._states import KEPT_ASIDE, State, is_waiting, read_state
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.cutting import Cut
 from faceloom.curation.exports.targets import Target, _Listed, _write_lists
@@ -54,8 +54,8 @@ def is_drop(reason: object) -> bool:
 
 
 def is_set_aside(row: Mapping[str, object]) -> bool:
-    """Whether the clip of this row of a fragment is dropped, but still has its files."""
-    return row["stage"] == SET_ASIDE
+    """Whether the clip of this row of a fragment is left out, but still has its files."""
+    return row["stage"] in KEPT_ASIDE
 
 
 def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
@@ -72,7 +72,7 @@ def is_left_out_by_dataset(row: Mapping[str, object]) -> bool:
 def _list_settled(fragment: pa.Table) -> set[str]:
     """The clips that do not wait to be cut."""
     rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
-    return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in rows if read_state(row) is State.WAITING}
+    return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in rows if is_waiting(row)}
 
 
 def fragment_path(out: AnyPath, part: int) -> Path:
@@ -100,13 +100,18 @@ def write_fragment(
 
     An export with a model's own sizes is ``sized``. One with ``several`` lengths also has the frames of each clip. One that
     is ``traced`` says where reference images and voices are from. One whose prompts quote what is ``spoken`` has
-    :data:`SPOKEN`. One with a share of ``silence`` has that column.
+    :data:`SPOKEN`. One with a share of ``silence`` has that column. A clip that is set aside stays so unless it was cut.
     """
     out = location(out)
     before = _find_fragment(out, part)
     rows = {row["clip_id"]: row for row in before.to_pylist()}
     for cut in cuts:
-        failure = cut.failure
+        failure, old = cut.failure, rows.get(cut.clip.clip_id)
+        if old and is_set_aside(old) and (failure or cut.unfit):
+            if cut.clip._state is not State.WAITING:
+                old["error"] = failure.error if failure else State.UNFIT
+                old["message"] = failure.message if failure else cut.unfit
+            continue
         rows[cut.clip.clip_id] = {
             "clip_id": cut.clip.clip_id,
             "source_key": cut.clip.clip.source_key,

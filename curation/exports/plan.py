@@ -1,5 +1,6 @@
 """Plans an export: which clips, for which trainer, and what an earlier run has already done."""
 
+import sys
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import nullcontext
@@ -13,7 +14,7 @@ from faceloom.curation._other_voices import shared_audio
 from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.exports._audio_rules import unfit_audio
-from faceloom.curation.exports._chosen import Choice, select
+from faceloom.curation.exports._chosen import Choice, read_held, select
 from faceloom.curation.exports._control import parse_control, with_control
 from faceloom.curation.exports._edits import is_moved
 from faceloom.curation.exports._frames import Frames, Lengths, in_words, is_auto
@@ -36,11 +37,12 @@ from faceloom.curation.exports._updating.writer import apply_changes
 from faceloom.curation.exports.cutting import _REFERENCE_META, KeptClip
 from faceloom.curation.exports.drivers import Drivers
 from faceloom.curation.exports.outcomes import (
+    SCHEMA,
     _find_fragment,
     _list_settled,
-    _read_fragments,
     _store_record,
     committed_parts,
+    is_set_aside,
 )
 from faceloom.curation.exports.targets import SAMPLE_S, Target, target_of
 from faceloom.errors import UserError
@@ -168,10 +170,18 @@ class _Planner:
 
     def plan(self, asked: _Asked) -> list[KeptClip]:
         """The clips of a part that are left to decide."""
-        staying = _list_settled(_find_fragment(self.out, asked.part)) - asked.refused if asked.has_fragment else set()
+        fragment = _find_fragment(self.out, asked.part) if asked.has_fragment else SCHEMA.empty_table()
+        staying = _list_settled(fragment) - asked.refused
+        aside = {
+            row["clip_id"]: row for row in fragment.to_pylist() if is_set_aside(row) and row["clip_id"] not in staying
+        }
+        if asked.only is not None:  # a clip may stand for its twin, which is the chosen one
+            asked = replace(asked, only={*asked.only, *aside})
         clips = []
         for clip in self._read(asked):
-            if clip.clip_id not in staying:
+            if clip.clip_id in aside:
+                clips.append(replace(clip, _aside=aside[clip.clip_id]))
+            elif clip.clip_id not in staying:
                 reason = None if clip.unfit else asked.left_out.get(clip.clip_id)
                 clips.append(clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state))
         return clips
@@ -281,7 +291,7 @@ def _planned(
     is_new = find_bytes(out / RECORD) is None
     with nullcontext() if is_new else Lease(lease_path(out), "export"):
         if not is_new and kept_out(dataset):
-            follow_takedowns(dataset, out)
+            followed = _follow(dataset, out, "takedowns")
             record = _continued(dataset, base, out, record.model_copy(update={"complete": False}))
         chosen, choice = _choose(dataset, base, out, record, config)
         changes = plan_changes(
@@ -296,6 +306,7 @@ def _planned(
         try:
             if is_new:
                 record = record.model_copy(update={"subfolder_digits": record.target._choose_digits(total)})
+                record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
                 make_folder(out)
                 _store_record(out, record)  # first: without it, what lies in the folder is somebody else's
             if (dataset.name, resolve(out)) != (DATASET_FOLDER, resolve(dataset).parent / "export"):
@@ -307,7 +318,9 @@ def _planned(
         except OSError as error:
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
         if not is_new:
+            unknown = followed.unknown
             followed = apply_changes(dataset, out, record, changes, relist=not retry and is_moved(out))
+            followed.unknown += unknown
             record = read_record(out) if record.target._packed else record  # incomplete if its shards must follow
     shapes = None if record.crops is None else Shapes(record.crops, config)
     samples_done, notes = sum(samples[part] for part in done), choice.notes if choice else ()
@@ -331,21 +344,16 @@ def _choose(
 
 
 def _meeting(dataset: Path, base: DatasetRecord, where: str, out: Path) -> tuple[frozenset[str], ...]:
-    """The samples of each part that meet ``where``. In committed parts, they must be the export's, apart from drops."""
+    """The samples of each part that meet ``where``, and the dropped ones that did when they were exported."""
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
-    table = SampleTable(dataset, base)
-    if not (meet := frozenset(select_ids(table, where).to_pylist())):
+    table, held = SampleTable(dataset, base), read_held(out, committed_parts(out, base.manifest.blocks))
+    if not (meet := frozenset(select_ids(table, where).to_pylist())) and not held:
         raise UserError(f"no kept clip meets: {where}")
-    ids = [rows["clip_id"] for rows in ClipTable(dataset, range(base.manifest.blocks)).samples()]
-    chosen = [meet.intersection(each.to_pylist()) for each in ids]
     dropped = frozenset(table.left_out("not_dropped")["clip_id"].to_pylist())
-    for part, rows in _read_fragments(out, committed_parts(out, len(ids)), ["clip_id"]):
-        held = frozenset(rows["clip_id"].to_pylist()).intersection(ids[part].to_pylist())
-        if (held ^ chosen[part]) - dropped:
-            raise UserError(f"--where selects other clips now than those that {out} holds; choose another --out")
-        chosen[part] |= held
-    return tuple(chosen)
+    meet = meet.union(*(clips & dropped for clips in held.values()))
+    blocks = ClipTable(dataset, range(base.manifest.blocks)).samples()
+    return tuple(meet.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
 def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
@@ -354,21 +362,27 @@ def follow_takedowns(dataset: AnyPath, out: AnyPath) -> int:
     Returns the number of clips that went. If some of them must be cut again, the export is left incomplete. Raises
     :class:`UserError` if it cannot be read or changed.
     """
-    return _follow(location(dataset), location(out), "takedowns").removed
+    followed = _follow(location(dataset), location(out), "takedowns")
+    return followed.removed + followed.mending
 
 
-def _follow(dataset: Path, out: Path, scope: Scope) -> Followed:
-    """Update ``out``, whose lease the caller holds, as far as that takes no cutting."""
+def _follow(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> Followed:
+    """Update ``out``, whose lease the caller holds, as far as that takes no cutting.
+
+    A takedown ``looks`` for files without a row, and any other update for rows without their files.
+    """
     record, base, chosen = read_record(out), DatasetRecord.load(dataset), None
     if record.complete and record.silent_share and (record.where or record.selection):  # only chosen clips count
-        fragments = _read_fragments(out, committed_parts(out, base.manifest.blocks), ["clip_id"])
-        held = {part: frozenset(rows["clip_id"].to_pylist()) for part, rows in fragments}
+        held = read_held(out, committed_parts(out, base.manifest.blocks))
         chosen = tuple(held.get(part, frozenset()) for part in range(base.manifest.blocks))
-    changes = plan_changes(dataset, out, record, scope, chosen, record._find_stale(base))
+    stale, repairs = record._find_stale(base), looks and scope != "takedowns"
+    if looks:  # an older backup may have been copied over it
+        stale += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
+    changes = plan_changes(dataset, out, record, scope, chosen, stale, looks=repairs)
     if scope == "takedowns":
         takedowns = max(record.takedowns, len(read_receipts(dataset)))
         record = record._following(changes.base).model_copy(update={"takedowns": takedowns})
-    return apply_changes(dataset, out, record, changes)
+    return apply_changes(dataset, out, record, changes, relist=repairs, looks=looks and not repairs)
 
 
 def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None:

@@ -73,6 +73,7 @@ class ExportRunner(Runner[KeptClip, Cut]):
         self._plan, self._checksums, self._copied = plan, checksums, 0
         self._on_cluster = self._has_cut = False
         self._losses = 0
+        self._mending: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
         self._committer = Committer(plan.out.absolute(), plan._brief_record, dataset, current().config)
 
@@ -137,7 +138,10 @@ class ExportRunner(Runner[KeptClip, Cut]):
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
         self._watch.check()
         unfinished = plan.record.model_copy(update={"complete": False})
-        if changes.actions or not self._has_cut:
+        if self._has_cut:  # a clip that stands for its twin was mended with the caption of its own sample
+            changes.recaptioned |= self._mending
+        self._mending = changes.mending
+        if changes.actions or changes.recaptioned or not self._has_cut:
             plan._followed.copies += apply_changes(plan.dataset, plan.out, unfinished, changes).copies
         samples_done = min(changes.settled - sum(map(len, plan._refused.values())), plan.samples)
         self._plan = replace(
@@ -258,6 +262,8 @@ _COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(Committer.commit)
 def _finish_without_cutting(plan: ExportPlan) -> bool:
     """Complete the export if no clip must be cut, and say whether it is complete. This needs no Ray cluster."""
     # Clips leave their tars now, because the workers for the rest may never start.
-    must_pack = plan.target._packed and bool(plan._followed.set_aside or plan._followed.removed)
+    must_pack = plan.target._packed and bool(
+        plan._followed.set_aside or plan._followed.removed or plan._followed.mending
+    )
     is_due = must_pack or len(plan.done) == plan.parts
     return plan.finished or (is_due and ExportRunner(plan, lambda _: None)._run(None))

@@ -75,7 +75,9 @@ _DRAWN: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
 
 BLACK = "black.mp4"
 ASIDE = "dropped"
-"""The folder of an export for the files of dropped clips. Trainers read lists, or the folder of the videos beside it."""
+"""The folder of an export for clips that are set aside. Trainers read lists, or the folder of the videos beside it."""
+_BORROWED: frozenset[Part] = frozenset({"reference", "voice", "driver"})
+"""The parts that may come from other footage than the clip's."""
 CAPTION = "a portrait video of a person"
 SAMPLE_S = 4.0
 """Time between the first and the last frame of a whole sample."""
@@ -191,6 +193,10 @@ class Target:
         """The paths of all files that a clip may have."""
         absent = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not absent.get(part)]
+
+    def _own_files(self, clip_id: str) -> set[str]:
+        """The same without the files that may come from other footage."""
+        return set(self._files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED}
 
     @property
     def names_references(self) -> bool:

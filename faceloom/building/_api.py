@@ -1,6 +1,7 @@
 """``faceloom.build``: the command as a function."""
 
 from collections.abc import Mapping, Sequence
+from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -51,7 +52,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     silent_share: float | None = None,
     limit: int | None = None,
     sample: int | None = None,
-    reuse: str | Path | None = None,
+    reuse: str | Path | Sequence[str | Path] | None = None,
     retry_failed: bool = False,
     quiet: bool = False,
     repair: bool = False,
@@ -89,9 +90,11 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     builds nothing: it decides so many clips or pieces, drawn at random, and returns an estimate for all that are left, with
     ``samples``, ``cpu_hours``, ``gpu_hours`` and ``storage_gb``.
 
-    ``reuse`` is the ``out`` of an earlier build. Only what that lacks is analysed, and its takedowns hold. A file that
-    has changed is decided again; with ``retry_failed``, so are the clips that have failed. A block with a missing or
-    shortened file is made again; ``repair`` reads all blocks to find other damage.
+    ``reuse`` is the ``out`` of an earlier build, or a list of them. Only what they lack is analysed, and their decisions
+    and takedowns hold.
+
+    A file that has changed is decided again; with ``retry_failed``, so are the clips that have failed. A block with a
+    missing or shortened file is made again; ``repair`` reads all blocks and the export to find other damage.
     ``restore`` brings back the samples that these sources, by key, had before their files were overwritten.
 
     The work runs on the Ray cluster that this process is connected to, else on the one at ``address``, else on a new one on
@@ -127,7 +130,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         retry_failed=retry_failed,
         repair=repair,
         restore=[restore] if isinstance(restore, str) else restore,
-        reuse=None if reuse is None else expanded(reuse),
+        reuse=list(map(expanded, [reuse] if isinstance(reuse, str | PathLike) else reuse or ())),
         pairs=None if pairs is None else local_path(expanded(pairs)),
         address=address,
         measures=[measures] if isinstance(measures, str | Measure | type) else list(measures),

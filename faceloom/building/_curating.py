@@ -10,6 +10,7 @@ from faceloom.building._exporting import make_precutter
 from faceloom.building._prompts.view import View
 from faceloom.building._setup import Setup
 from faceloom.building._sources.relisting import Relisting
+from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation.model_files import fetch_large_models
 from faceloom.curation.notes import plan_notes
 from faceloom.curation.preflight import CurationPlan
@@ -28,8 +29,8 @@ def curate(setup: Setup, manifest: Path) -> int:
     Returns the number of listed clips that ``--limit`` leaves out.
     """
     request = setup.request
-    if setup.earlier is not None:
-        setup.earlier.pass_on_takedowns()
+    for each in setup.earlier:
+        each.pass_on_takedowns()
     # Models come before Ray, so that one that cannot be had is reported at once.
     fetch_large_models(setup.config)
     plan = setup.prepare_plan(setup.config, manifest)
@@ -55,21 +56,21 @@ def curate(setup: Setup, manifest: Path) -> int:
     captioning = setup.prompts.prepare(view, plan.done)
     log = logs.default_file(request.dataset, "curate")
     with logs.log_file(log, command="curate"), progress_display(setup.console, "curating") as report:
-        earlier = setup.earlier.index() if setup.earlier else None
+        earlier = Earlier.of(*setup.reused) if setup.reused else None
         runner = Runner(plan, sizes, report, earlier, captioning, make_precutter(request, setup.options, plan.config))
         runner.run()
     relisting.apply()
-    if setup.earlier is not None:
-        setup.earlier.register()
-    if request.reuse is not None:
-        setup.say(runner._reused.lines(request.reuse))
+    for each in setup.earlier:
+        each.register()
+    if request.reuse:
+        setup.say(runner._reused.lines(request.origins))
     return beyond_limit
 
 
 def _keep_listing(setup: Setup, plan: CurationPlan, seen: pa.Table) -> None:
     request = setup.request
-    if setup.earlier is not None:
-        setup.earlier.register()
+    for each in setup.earlier:
+        each.register()
     with writing(plan.out, "build", "build"):
         setup.sources.store(seen)
         if request.footage.absolute() == request.manifest.absolute():

@@ -20,6 +20,7 @@ from faceloom.curation.exports._precutting import Precutter
 from faceloom.curation.exports._reframing import Shapes
 from faceloom.curation.exports._shapes import crops_of
 from faceloom.curation.exports._stills import list_stills
+from faceloom.curation.exports._updating.repairing import repair_export
 from faceloom.curation.exports.display import empty_note, outcome_lines
 from faceloom.curation.exports.outcomes import committed_parts, exported_clips, read_outcomes
 from faceloom.curation.exports.plan import ExportPlan, _follow, _resumed, prepare, read_record
@@ -65,6 +66,8 @@ def make_precutter(request: Request, options: ExportOptions | None, config: Cura
 def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     """Bring the export up to date. ``count`` gets the number of blocks whose outcomes are read, and of all blocks."""
     request, options = setup.request, setup.options
+    if request.repair:
+        setup.say(_repair(request.dataset))
     if request.target is None:
         remove_leftovers(request.dataset)
         return Exported(None, [*follow_beside(request.dataset, request.address), *_describe_lag(request)])
@@ -75,7 +78,7 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     if not _finish_without_cutting(plan):
         checksums = _load_checksums(setup)
         if copied := _cut(plan, request.address, setup.console, checksums):
-            setup.say([f"took over {counted(copied, 'exported clip')} from {request.reuse}"])
+            setup.say([f"took over {counted(copied, 'exported clip')} from {request.origins}"])
     remove_leftovers(request.dataset)  # the clips that were left out
     exported = []
 
@@ -89,6 +92,16 @@ def export(setup: Setup, count: Callable[[int, int], None]) -> Exported:
     return Exported(sum(exported), lines)
 
 
+def _repair(dataset: Path) -> list[str]:
+    from faceloom.building._takedown import Beside
+
+    if (out := Beside.of(dataset).export) is None:
+        return []
+    followed, record = repair_export(dataset, out), read_record(out)
+    found = "all are there" if record.complete else "some clips must be cut"
+    return [f"checked the files of {out}: {found}", *followed.notes(record.target)]
+
+
 def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Checksums | None) -> int:
     """Returns how many clips were copied from an earlier build."""
     resources, log = connect(address), logs.default_file(plan.out, "export")
@@ -100,11 +113,11 @@ def _cut(plan: ExportPlan, address: str | None, console: Console, checksums: Che
 
 def _load_checksums(setup: Setup) -> Checksums | None:
     """None if this build neither stores an analysis nor reuses one."""
-    if setup.earlier is None:
+    if not setup.reused:
         return Checksums.of(setup.request.dataset) if setup.config.run.store_analysis else None
     from faceloom.building._takedown import Beside
 
-    return Checksums.of(setup.request.dataset, setup.earlier.dataset, Beside.of(setup.earlier.dataset).export)
+    return Checksums.of(setup.request.dataset, {each: out for each in setup.reused if (out := Beside.of(each).export)})
 
 
 def _was_recut(dataset: Path, base: DatasetRecord, checksum: str) -> bool:

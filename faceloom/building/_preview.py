@@ -7,6 +7,7 @@ from rich.text import Text
 from faceloom.building._hardware import Hardware
 from faceloom.building._setup import Setup
 from faceloom.building._sources.relisting import Relisting
+from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._repair.run import name_blocks
 from faceloom.curation.display import plan_table
 from faceloom.curation.exports._frames import in_words
@@ -54,7 +55,7 @@ def estimate(setup: Setup, clips: int) -> "Budget":
         setup.wanted.refuse_without_photos(setup.config)
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
-        earlier = setup.earlier.index() if setup.earlier else None
+        earlier = Earlier.of(*setup.reused) if setup.reused else None
         with progress_display(setup.console, "deciding a sample") as report:
             estimated = budget(plan, clips, lambda trial: Runner(trial, sizes, report, earlier).run())
     setup.console.print(estimated.table())

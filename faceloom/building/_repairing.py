@@ -6,6 +6,7 @@ from contextlib import suppress
 from faceloom.building._hardware import Hardware
 from faceloom.building._person.wanted import Wanted
 from faceloom.building._setup import Setup
+from faceloom.building._sources.run import rename_for_repair
 from faceloom.curation._repair.run import repair_blocks
 from faceloom.curation.manifest.clips import Manifest, open_manifest
 from faceloom.errors import UserError
@@ -22,7 +23,7 @@ def repair(setup: Setup) -> None:
             config = request.recipe.settings(Hardware.of_cluster(request.address), request.begun_with())
             if config.people.photos:  # the blocks skipped other people
                 listed = next(_list_manifests(setup), None)
-                wanted = Wanted.of(request, config, listed.file, None, downloads=True) if listed else Wanted(request)
+                wanted = Wanted.of(request, config, listed.file, (), downloads=True) if listed else Wanted(request)
                 wanted.refuse_without_photos(config := wanted.fitted(config))
             with progress_display(setup.console, "repairing") as report:
                 lines = repair_blocks(request.dataset, parts, config, _list_manifests(setup), request.address, report)
@@ -36,4 +37,5 @@ def _list_manifests(setup: Setup) -> Iterator[Manifest]:
     with suppress(UserError):
         file = current().scratch.file(".parquet")
         setup.write_listing(file)
+        rename_for_repair(setup.request, file, setup._join_running_cluster)
         yield open_manifest(file)

@@ -64,7 +64,7 @@ class Request:
     other_voices: bool = False
     voice_references: bool = False
     limit: int | None = None
-    reuse: Path | None = None
+    reuse: Sequence[Path] = ()
     person: Sequence[str | Path] = ()
     caption: str | None = None
     trigger: str | None = None
@@ -81,6 +81,11 @@ class Request:
     @property
     def recipe(self) -> Recipe:
         return Recipe(**{field.name: getattr(self, field.name) for field in fields(Recipe)})
+
+    @property
+    def origins(self) -> str:
+        """The reused builds, for messages."""
+        return " and ".join(map(str, self.reuse))
 
     @property
     def manifest(self) -> Path:

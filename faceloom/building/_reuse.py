@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
+from faceloom.building._derivatives.finding import record_origin
 from faceloom.building._recipe import Recipe
 from faceloom.curation._pieces import same_pieces
-from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import open_manifest
@@ -127,14 +127,18 @@ class EarlierBuild:
             return
         make_folder(self.new)
         with writing(self.new, "build", "build"):
+            # One takedown may have named two of the builds that are joined.
+            own = {each.name: each.keys for each in read_receipts(self.new)}
             for receipt in read_receipts(self.dataset):
-                write_receipt(self.new, receipt)
+                keys = tuple(sorted({*receipt.keys, *own.get(receipt.name, ())}))
+                write_receipt(self.new, receipt.model_copy(update={"keys": keys}))
 
     def register(self) -> None:
-        """Tell the earlier dataset of the new one: before its first block, and again once it has an id."""
+        """Tell each dataset of the other: before the new one's first block, and again once it has an id."""
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
         new_id = record._id if record and record.complete else None
         register(self.dataset, Derivative.at(self.dataset, "second cut", self.new, new_id))
+        record_origin(self.new, self.dataset)
 
     def notes(self) -> list[str]:
         """What the user should know before the run."""
@@ -160,10 +164,6 @@ class EarlierBuild:
                     f"note: {self.dataset / name} is not taken over; `faceloom {command}` makes it for this cut"
                 )
         return notes
-
-    def index(self) -> Earlier:
-        """Where the analysis of each clip is."""
-        return Earlier.of(self.dataset)
 
 
 def _entries(dataset: Path, name: str) -> set[str]:

@@ -74,7 +74,7 @@ class Build:
 
 def _list_unasked_steps(setup: Setup) -> list[Step]:
     """List the steps whose names would mislead. They may still keep what an earlier run has made up to date."""
-    datasets = list(filter(None, [setup.request.dataset, setup.reused_dataset]))
+    datasets = [setup.request.dataset, *setup.reused]
     asked = {
         Step.CATALOGUE: may_have_catalogue(setup.request.dataset),
         Step.CUTS: any(each.action == "cut" for root in datasets for each in read_decisions(root)),

@@ -1,5 +1,6 @@
 """The step of a build that gives new samples their vectors, once ``faceloom add`` has stored any."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from rich.console import Console
@@ -11,11 +12,11 @@ from faceloom.shards.dataset import DatasetRecord
 
 
 def extend_vectors(
-    dataset: Path, reused: Path | None, config: CurationConfig, console: Console, address: str | None
+    dataset: Path, reused: Sequence[Path], config: CurationConfig, console: Console, address: str | None
 ) -> list[str]:
     """Embed the samples that lack a vector. The export does not need them, so an error is returned as a note."""
     try:
-        if reused and (earlier := find_vectors(reused)) and find_measure(dataset, SEARCH) is None:
+        if (earlier := next(filter(None, map(find_vectors, reused)), None)) and find_measure(dataset, SEARCH) is None:
             with measure_lease(dataset, SEARCH):
                 begin(dataset, earlier, keep=False)  # for its model and its phrases
         record = find_vectors(dataset)

@@ -35,12 +35,15 @@ from faceloom.curation.preflight import (
     measures_on_cpus,
     pool_sizes,
 )
+from faceloom.curation.rules._idle import tell_idle
 from faceloom.errors import UserError
 from faceloom.runtime import _foreseen
 from faceloom.runtime._keepers import keeping_sources
 from faceloom.runtime._tasks import is_connected
 from faceloom.runtime.cluster import connect
 from faceloom.shards._format.decisions import read_decisions
+from faceloom.shards._format.receipts import KeptOut
+from faceloom.shards._format.storage import resolve
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
@@ -56,22 +59,26 @@ class Setup:
         request, self.transcripts = LateTranscripts.split_off(with_export(request))
         self.console = console
         self._begun = request.begun_with()
-        self.earlier = None if request.reuse is None else EarlierBuild.at(request.reuse, request.dataset)
-        self.reused_dataset = self.earlier.dataset if self.earlier else None
-        self._notes = [] if self.earlier is None else self.earlier.notes()
-        if self.earlier and self._begun is None and (pieces := self.earlier.overrides(request.recipe.settings())):
-            request = replace(request, overrides=[*pieces, *request.overrides])
-            self._notes.append(f"long videos are cut into the same pieces as in {request.reuse} (--set {pieces[0]})")
-        if self.earlier and self._begun is None and (forgone := self.earlier.forgo_savings(request.recipe)):
-            request = replace(request, overrides=[*forgone, *request.overrides])
-            self._notes.append(f"these settings stay as in {request.reuse}, to reuse its work: {', '.join(forgone)}")
-        self.request = recall_stills(request, self.reused_dataset, is_begun=self._begun is not None)
+        found = (EarlierBuild.at(given, request.dataset) for given in request.reuse)
+        self.earlier = list({resolve(each.dataset): each for each in found}.values())
+        self.reused = [each.dataset for each in self.earlier]
+        self._notes = [note for each in self.earlier for note in each.notes()]
+        if self.earlier and self._begun is None:
+            first, name = self.earlier[0], request.reuse[0]
+            if pieces := first.overrides(request.recipe.settings()):
+                request = replace(request, overrides=[*pieces, *request.overrides])
+                self._notes.append(f"long videos are cut into the same pieces as in {name} (--set {pieces[0]})")
+            if forgone := first.forgo_savings(request.recipe):
+                request = replace(request, overrides=[*forgone, *request.overrides])
+                self._notes.append(f"these settings stay as in {name}, to reuse its work: {', '.join(forgone)}")
+        self.request = recall_stills(request, self.reused, is_begun=self._begun is not None)
         if self.request.stills and self._begun is None:
             self.request = replace(self.request, overrides=["people.short_shots=true", *request.overrides])
         self.config = self.request.recipe.settings(begun=self._begun)
+        self.say(tell_idle(self.config))
         self.options = request.export_options(self.config)
         refuse_stills(request, self.config)
-        self.prompts = Prompts(request, self.reused_dataset, new=self._begun is None)
+        self.prompts = Prompts(request, self.reused, new=self._begun is None)
         if self.transcripts is not None:
             self.transcripts.check(self.config)
         read_decisions(request.dataset)  # refuses a bad line
@@ -94,11 +101,11 @@ class Setup:
         ):
             manifest = transfers.scratch.file(".parquet")
             try:
-                self._list_footage(manifest, stores=downloads)
-                self.sources = compare_sources(self.request, manifest, self.reused_dataset, self._join_running_cluster)
+                self._list_footage(manifest)
+                self.sources = compare_sources(self.request, manifest, self.reused, self._join_running_cluster)
                 self.say(self.sources.lines)
-                if self.earlier is not None:
-                    self.earlier.refuse_renamed(manifest)
+                for each in self.earlier:
+                    each.refuse_renamed(manifest)
                 given = is_given_manifest(footage, self.request.columns)
                 self.neighbours = Neighbours(
                     footage,
@@ -109,7 +116,7 @@ class Setup:
                     dataset=self.request.dataset,
                     join=self._join_running_cluster,
                 )
-                self.wanted = Wanted.of(self.request, self.config, manifest, self.reused_dataset, downloads=downloads)
+                self.wanted = Wanted.of(self.request, self.config, manifest, self.reused, downloads=downloads)
                 self.config = self.wanted.fitted(self.config)
                 self.say(self.wanted.notes)
                 yield manifest
@@ -130,12 +137,12 @@ class Setup:
             survey.captions = self.config.beside.metadata
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=photos)
 
-    def _list_footage(self, manifest: Path, *, stores: bool) -> None:
+    def _list_footage(self, manifest: Path) -> None:
         try:
             self.say(self.write_listing(manifest))
         except UserError:
             if self._begun is not None:
-                self.say(name_missing(self.request, stores=stores))
+                self.say(name_missing(self.request))
             raise
 
     def prepare_plan(
@@ -150,7 +157,9 @@ class Setup:
         """Plan the curation of ``manifest``. Reads the lengths of ``most_read`` files at most, and ``stores`` them."""
         request = self.request
         reading = Reading(most_read, request.dataset if stores else None, self._join_running_cluster)
-        inherited = self.earlier.taken_down() if self.earlier else None  # a plan or a sample gets no receipts
+        inherited = KeptOut(
+            frozenset().union(*(each.taken_down().keys for each in self.earlier))
+        )  # a plan gets no receipts
         with self.console.status("reading the lengths of the clips"):
             plan = _prepare(
                 config,

@@ -74,7 +74,7 @@ def inspect_samples(setup: Setup) -> SampleNotes:
     picture = [*looks, *drawn_lines(dataset, setup.config)]
     audio = [*audio, *describe_music(dataset, setup.config)]
     picture += remember(dataset, "steps", lambda: [*uneven_lines(dataset, setup.config.export)])
-    not_reused = setup.earlier.notes_on_left() if setup.earlier else []
+    not_reused = [note for each in setup.earlier for note in each.notes_on_left()]
     return SampleNotes(voices, [*picture, *audio], [*setup.prompts.lines(), *not_reused])
 
 

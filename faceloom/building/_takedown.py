@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 
@@ -40,6 +40,8 @@ class Beside:
     export: Path | None = None
     sheet: Path | None = None
     """The faces among which ``build --person`` could not decide."""
+    unexplained: list[str] = field(default_factory=list, compare=False)
+    """After :meth:`clear`: the ids in the names of the export's files that nothing accounts for."""
 
     @classmethod
     def of(cls, dataset: Path) -> "Beside":
@@ -103,13 +105,16 @@ class Beside:
 
     def _clear_export(self, export: Path) -> Iterator[str]:
         stills = len(list_stills(export))
-        followed = _follow(self.dataset, export, "takedowns")
-        gone = {"clip": followed.removed, "still": stills - len(list_stills(export))}
+        followed = _follow(self.dataset, export, "takedowns", looks=True)
+        self.unexplained[:] = followed.unexplained
+        gone = {"clip": followed.removed, "still": stills - len(list_stills(export)), "stray file": followed.strays}
         if told := " and ".join(counted(number, noun) for noun, number in gone.items() if number):
             rest = "" if read_record(export).complete else "; run the command that made it again to complete it"
             yield f"{export}: {told} removed{rest}"
         if followed.set_aside:
             yield f"{export}: {counted(followed.set_aside, 'doubtful clip')} set aside"
+        if followed.mending:
+            yield f"{export}: {counted(followed.mending, 'clip')} set aside, until the next export brings other references"
         yield from Followed(copies=followed.copies).notes(read_record(export).target)
 
     def _is_outdated(self, page: Path) -> bool:

@@ -1,7 +1,7 @@
 """The steps that follow curation, in order. A build and the review's update both take them."""
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -56,7 +56,7 @@ def take_steps(
 
     The review has no ``setup``: it leaves the choice of people, the prompts and the audit page as they are.
     """
-    reused, console = (setup.reused_dataset, setup.console) if setup else (None, None)
+    reused, console = (setup.reused, setup.console) if setup else ([], None)
     say(steps.run(Step.DECISIONS, _inherit, dataset, reused))  # now, because a run that resumes takes nothing over
     say(steps.run(Step.CUTS, make_cuts, dataset, request))
     # In a review, only cuts give new samples. An earlier run may have been killed after it made them.
@@ -114,9 +114,10 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
     return [*updated.exported.report, *lines]
 
 
-def _inherit(dataset: Path, reused: Path | None) -> list[str]:
-    lines = bring_decisions(dataset, reused)
-    return [*lines, *inherit_captions(dataset, reused)] if reused else lines
+def _inherit(dataset: Path, reused: Sequence[Path]) -> list[str]:
+    if not reused:
+        return bring_decisions(dataset, None)
+    return [line for each in reused for line in (*bring_decisions(dataset, each), *inherit_captions(dataset, each))]
 
 
 def _read_neighbours(dataset: Path, config: CurationConfig, setup: Setup | None) -> list[str]:

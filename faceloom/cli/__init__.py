@@ -41,6 +41,7 @@ from faceloom.cli import (
     takedown,
     train,
 )
+from faceloom.cli._repeats import note_repeats
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._defects import describe_missing
 from faceloom.host._system import WINDOWS, refuse_windows
@@ -138,6 +139,7 @@ def _run(arguments: Sequence[str] | None) -> None:
 def _build_command() -> Any:
     command = typer.main.get_command(app)
     _show_plain_flags(command)
+    note_repeats(command)
     if WINDOWS:
         _leave_only_help(command)
     return command

@@ -1,6 +1,7 @@
 """``faceloom audit`` and related commands: why clips were kept or dropped, and what other thresholds would do."""
 
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -187,10 +188,17 @@ def what_if(
     from faceloom.curation.audit._what_if_report import report
     from faceloom.curation.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.curation.audit.moves import _as_json
+    from faceloom.curation.config import reconfigured, recorded_config
+    from faceloom.curation.rules._idle import tell_idle
     from faceloom.shards._format.analysis import analysed_parts
     from faceloom.shards.dataset import DatasetRecord
 
-    if not DatasetRecord.load(dataset).complete:
+    record = DatasetRecord.load(dataset)
+    with suppress(UserError):  # another config or trainer may make these settings valid
+        was = recorded_config(record.config)
+        for note in tell_idle(reconfigured(was, None, overrides or ()), was):
+            typer.echo(note, err=True)
+    if not record.complete:
         typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
     reshaped, cut = any((target, frames, size, framing)), None
     if reshaped and out is not None:

@@ -148,12 +148,13 @@ def build(
     sample: Sample = None,
     limit: Limit = None,
     reuse: Annotated[
-        Path | None,
+        list[Path] | None,
         typer.Option(
             "--reuse",
             metavar="DIR",
             parser=location,
-            help="An earlier build of the same footage. Only what it lacks is analysed; its takedowns hold.",
+            help="An earlier build of the same footage. Only what it lacks is analysed; its decisions and takedowns hold. "
+            "Repeat it to join builds.",
         ),
     ] = None,
     voice_references: VoiceReferences = False,
@@ -227,7 +228,7 @@ def build(
         other_voices=other_voices,
         voice_references=voice_references,
         limit=limit,
-        reuse=reuse,
+        reuse=[reuse] if isinstance(reuse, Path) else reuse or (),
         person=person or (),
         caption=caption,
         trigger=trigger,

@@ -197,5 +197,8 @@ SelectionSeed = Annotated[
 ]
 RetryFailed = Annotated[bool, typer.Option("--retry-failed", help="Decide the clips that have failed again.")]
 Repair = Annotated[
-    bool, typer.Option("--repair", help="Read all blocks, and make the damaged ones again from the footage.")
+    bool,
+    typer.Option(
+        "--repair", help="Read all blocks and a build's export, and make what is damaged again from the footage."
+    ),
 ]

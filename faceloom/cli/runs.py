@@ -74,6 +74,7 @@ def curate(
     from faceloom.curation.model_files import fetch_large_models, weights
     from faceloom.curation.notes import _small_faces_note, plan_notes
     from faceloom.curation.preflight import _prepare, advice, pool_sizes
+    from faceloom.curation.rules._idle import tell_idle
     from faceloom.curation.run import Runner
     from faceloom.runtime import _foreseen
     from faceloom.runtime.cluster import connect
@@ -88,6 +89,8 @@ def curate(
     console = text_console(stderr=plan and as_json)
     chosen = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
     settings = with_measures(config.load(CurationConfig, source, chosen), measures or ())
+    for note in tell_idle(settings, builds=False):
+        typer.echo(note, err=True)
     with attempts(settings.storage), nullcontext() if plan else driving(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)

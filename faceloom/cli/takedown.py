@@ -23,7 +23,12 @@ if TYPE_CHECKING:
 commands = typer.Typer()
 
 _SHOWN = 20
-_LEFT = {"derivatives": "unreached folder", "unsearched": "unsearched source", "doubtful": "doubtful track"}
+_LEFT = {
+    "derivatives": "unreached folder",
+    "unsearched": "unsearched source",
+    "doubtful": "doubtful track",
+    "unexplained": "unexplained folder",
+}
 _VOICE = "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
 _NOT_REACHED = (
     "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
@@ -140,6 +145,7 @@ def _as_json(planned: "Takedown", found: "Found", receipt: str | None) -> dict[s
         "not_reached": _not_reached([found]),
         "runs": [str(run.path) for run in planned.runs if run.origin == found.root],
         "left": [{"path": str(each.path), "kind": each.entry.kind, "problem": each.problem} for each in planned.left],
+        "unexplained": [{"path": str(path), "problem": problem} for path, problem in planned.unexplained.items()],
         "complete": not planned.count_left(),
     }
 
@@ -169,9 +175,13 @@ def _verdict_lines(planned: "Takedown", *, plan: bool) -> Iterator[str]:
     if plan and planned.videos:
         yield f"also covers {counted(len(planned.videos), 'validation video')}"
     if planned.left:
-        how = "" if all(each.problem for each in planned.left) else "; name them too, or add --everywhere"
-        yield f"these may still hold it{how}:"
-        yield from (f"  {each.path}: {each.problem or f'{each.entry.kind} of {each.origin}'}" for each in planned.left)
+        unnamed = [each for each in planned.left if not each.problem]
+        how = "; name them too" if any(each.is_upstream for each in unnamed) else "; name them too, or add --everywhere"
+        yield f"these may still hold it{how if unnamed else ''}:"
+        for each in planned.left:
+            whose = f"an origin of {each.origin}" if each.entry.through else each.origin
+            yield f"  {each.path}: {each.problem or f'{each.entry.kind} of {whose}'}"
+    yield from (f"warning: {path}: {problem}" for path, problem in planned.unexplained.items())
     if "unsearched" in planned.count_left():
         yield "if you have looked through what was not searched, and it is not there, add --checked"
     verb = "would be" if plan else "is"

@@ -1,5 +1,6 @@
 """``derivatives/``: where the exports, repacks, second cuts and training runs of a dataset are, so that takedowns find them.
 
+A second cut also records the builds that it reuses, as its origins.
 Each has its own file, so that no lease is needed.
 """
 
@@ -11,6 +12,8 @@ from logging import getLogger
 from pathlib import Path
 from typing import Literal
 
+from pydantic import Field
+
 from faceloom.errors import UserError
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._format.storage import file_names, make_folder, read_bytes, resolve, write_atomic
@@ -19,7 +22,7 @@ from faceloom.storage.location import is_remote, location
 logger = getLogger(__name__)
 
 DERIVATIVES_FOLDER = "derivatives"
-Kind = Literal["export", "repack", "second cut", "run", "evaluation"]
+Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin"]
 
 
 class Derivative(SealedRecord):
@@ -33,6 +36,10 @@ class Derivative(SealedRecord):
     """The lasting id of a repack or a second cut, once it is complete. Another dataset may take its place."""
     blocks: int | None = None
     """How many blocks the dataset had when a run began."""
+    owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
+    """For an export: the way from it to its dataset, which tells that from its copies."""
+    through: str | None = Field(None, exclude_if=lambda through: through is None)
+    """The entry of the origin that this was made from. It counts only when that origin is gone."""
 
     @classmethod
     def at(
@@ -40,13 +47,17 @@ class Derivative(SealedRecord):
     ) -> "Derivative":
         """Describe ``out``, which was made from the dataset ``root``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
-        return cls(kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks)
+        back = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        owner = back if kind == "export" else None
+        return cls(
+            kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
+        )
 
     @property
     def name(self) -> str:
         """Its file in the folder."""
         place = os.fsencode(
-            f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}"
+            f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}{self.through or ''}"
         )
         return f"{hashlib.sha256(place).hexdigest()[:16]}.json"
 

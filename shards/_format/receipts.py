@@ -38,6 +38,7 @@ COLUMNS = (
     "file_checksum",
 )
 """The columns of the ledger by which a clip is recognised. A manifest has some of them."""
+_PERSONS = "person_id", "may_show"
 
 
 class Receipt(SealedRecord):
@@ -60,13 +61,16 @@ class Receipt(SealedRecord):
     complete: bool | None = Field(None, exclude_if=lambda complete: complete is None)
     """Whether the command has ended with nothing ``left``. Released versions did not say."""
     left: Mapping[str, int] = Field({}, exclude_if=lambda left: not left)
-    """How many ``derivatives`` it did not reach, places are ``unsearched``, and tracks are ``doubtful``."""
+    """How many ``derivatives`` it did not reach, places are ``unsearched``, tracks are ``doubtful``, and folders
+    have ``unexplained`` files."""
     unsearched: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
     """The keys of these places. Without the person's embeddings, no later search can make up for them."""
     checked: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
     """The keys of the places in which the user has looked instead."""
     runs: tuple[str, ...] = Field((), exclude_if=lambda runs: not runs)
     """The training runs that had any of the samples, by their files in ``derivatives/``."""
+    origins: tuple[str, ...] = Field((), exclude_if=lambda paths: not paths)
+    """The reused builds that may still hold the footage; of a build that is gone, also what was made from it."""
 
     @property
     def name(self) -> str:
@@ -85,6 +89,11 @@ def key_of(kind: str, name: str) -> str:
     See also :func:`make_content_keys`, and ``_removing/identity.py``.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
+
+
+def _name_key(name: str) -> str:
+    """The key of a person's name in any list, whatever its letter case and spacing."""
+    return key_of("name", " ".join(unicodedata.normalize("NFKC", name).casefold().replace("_", " ").split()))
 
 
 def file_key(path: str) -> str:
@@ -122,9 +131,15 @@ class KeptOut:
     def has(self, clip: Mapping[str, Any]) -> bool:
         """Whether this clip must stay out. ``clip`` has those of :data:`COLUMNS` that are known.
 
-        A clip with a ``path`` and no ``outcome`` is still to be decided, so it also stays out if its source is closed.
+        A clip with a ``path`` and no ``outcome`` is still to be decided, so it also stays out if its source is closed,
+        or if its person's name was taken down from another list.
         """
+        if "path" in clip and "outcome" not in clip and any(self._has_name(clip.get(each)) for each in _PERSONS):
+            return True
         return any(key_of(kind, name) in self.keys for kind, name in _names(clip))
+
+    def _has_name(self, name: str | None) -> bool:
+        return bool(name and (key_of("person", name) in self.keys or _name_key(name) in self.keys))
 
     def has_file(self, path: str, corpora: Iterable[str]) -> bool:
         """Whether anything was taken down from a video that is known only by its path, such as the other one of a pair.
@@ -186,7 +201,7 @@ def _names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
             yield "clip", clip[column]
     # A file with the same bytes is the same source.
     sources = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
-    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), ("person_id", "may_show"))):
+    for kinds, columns in ((sources, ("source_key", "duplicate_of")), (("person",), _PERSONS)):
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"

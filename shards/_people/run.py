@@ -1,6 +1,6 @@
 """Brings ``people.parquet`` up to date."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from logging import getLogger
 from pathlib import Path
@@ -75,12 +75,12 @@ def limit_of(config: Mapping[str, Any]) -> float:
 
 
 def find_people(
-    root: Path, command: str = "people", reused: Path | None = None, columns: list[str] | None = None
+    root: Path, command: str = "people", reused: Sequence[Path] = (), columns: list[str] | None = None
 ) -> pa.Table:
     """Bring ``people.parquet`` of the complete dataset ``root`` up to date, as ``command``, and return it.
 
     The faces are sorted if the dataset has changed and has ``people.find``; a repacked one keeps what it has got from its
-    original. The first grouping inherits the ids of the dataset ``reused``. Then the decisions of reviewers are applied.
+    original. The first grouping inherits the ids of the datasets ``reused``. Then the decisions of reviewers are applied.
     With ``columns``, the result may lack the others. Raises :class:`UserError` if the dataset is damaged or in use.
     """
     record = DatasetRecord.load_complete(root)
@@ -90,7 +90,7 @@ def find_people(
     del people
     with changing_people(root, command) as lease:
         record = DatasetRecord.load_complete(root)
-        work = partial(_make_update, record, command, reused and reused.absolute(), columns)
+        work = partial(_make_update, record, command, [each.absolute() for each in reused], columns)
         encoded, people, is_first, changes_card = run_aside(work, root, record, _BYTES_PER_SAMPLE)
         lease.check()
         if is_first and PEOPLE_NAME in (inventory := read_inventory(root)).files:
@@ -105,7 +105,7 @@ def find_people(
 
 
 def _make_update(
-    record: DatasetRecord, command: str, reused: Path | None, columns: list[str] | None, root: Path
+    record: DatasetRecord, command: str, reused: Sequence[Path], columns: list[str] | None, root: Path
 ) -> _Update:
     before = _read_or_start_over(root, record, command)
     people, base = before, base_of(before) or ""
@@ -114,9 +114,8 @@ def _make_update(
         lanes = read_lanes(root)
         rows, found = lanes.rows, grouped(lanes, limit_of(record.config), before, strict=is_strict(record.config))
         del lanes
-        earlier = _earlier(before)
-        if reused is not None:  # behind its own, which count first
-            earlier = pa.concat_tables([earlier, _read_inherited(reused)])
+        inherited = (_read_inherited(each, root, limit_of(record.config)) for each in reused)
+        earlier = pa.concat_tables([_earlier(before), *inherited])  # its own count first
         people, base = _table(rows, *found, earlier, as_found(before)), record.checksum
         people = _without_lost(root, record, people)
     people = reviewed(people, read_decisions(root))
@@ -162,10 +161,12 @@ def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:
     return bool(finds) and base_of(people) != record.checksum
 
 
-def _read_inherited(reused: Path) -> pa.Table:
+def _read_inherited(reused: Path, root: Path, limit: float) -> pa.Table:
     """An overwritten lane passes its person's id to nobody, but the id stays taken."""
     people = read_people(reused)
-    return with_columns(_earlier(people), lane_id=null_where(find_overwritten(reused, people), people["lane_id"]))
+    return with_columns(
+        _earlier(people), lane_id=null_where(find_overwritten(reused, people, root, limit), people["lane_id"])
+    )
 
 
 def _earlier(people: pa.Table) -> pa.Table:

@@ -1,6 +1,7 @@
 """Chooses the rows that a takedown removes, and the keys that keep them out."""
 
 import os
+import re
 from collections.abc import Collection, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -11,12 +12,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
+from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.receipts import (
     KeptOut,
+    _name_key,
     file_key,
     key_of,
 )
 from faceloom.shards._format.tracks import track_of
+from faceloom.shards._people.ids import is_id
 from faceloom.shards._removing.contents import find_same_content, list_content_keys
 from faceloom.shards._removing.findings import Request
 from faceloom.shards._removing.identity import find_namesakes, find_same_tracks, find_taken_down, list_track_keys
@@ -29,6 +33,8 @@ from faceloom.storage._archives.names import split_member
 
 _RECOGNISED, _REPLACED = "recognised", "replaced"
 _PATHS = ("path", "path_now")
+_FIRST = re.compile(r"~1(?=(\.[^./]*)?$)")
+"""``talks/a~1.mp4`` is the source ``talks/a.mp4``, and no path. The next file of that name has the key ``a~2.mp4``."""
 
 
 class Choice:
@@ -64,8 +70,7 @@ class Choice:
                 if kind != "licence":
                     rows |= equal(qualify(self._ledger, columns[0]), name)
                 if kind == "source":
-                    rows = rows if rows.any() else self._inside(name)
-                    rows = self._with_renamed(name, rows)
+                    rows = self._find_source(name, rows)
                     rows |= self._same_bytes(rows)
                     rows |= find_same_content(self._ledger, rows)
                 self._add(rows, kind)
@@ -165,6 +170,7 @@ class Choice:
         for kind, names in (("source", request.sources), ("person", request.persons)):
             for name in names:
                 found |= {key_of(kind, qualified) for qualified in (name, *(f"{each}/{name}" for each in datasets))}
+        found.update(map(_name_key, self._list_names(request.persons)))
         # Of a source that stays in part, only these clips are recognised.
         gone = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)
         whole = self._of_whole_sources()
@@ -225,23 +231,39 @@ class Choice:
             losing |= pc.is_in(column, pa.array(names, pa.string())).to_numpy()
         return self._ledger.filter(pa.array(self._same_bytes(losing)))
 
-    def _with_renamed(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
-        """``rows``, or else the rows of the file that has this ``name`` today. Refuses a name of two different videos."""
+    def _list_names(self, persons: Sequence[str]) -> set[str]:
+        """The names of the ``persons`` that other lists may use. ``DATASET/NAME`` means that list alone."""
+        ledger = self._ledger
+        names = {name for name in persons if not is_id(name) and not equal(qualify(ledger, "person_id"), name).any()}
+        if any(map(is_id, persons)):
+            losing, staying = (
+                ledger["person_id"].filter(rows & are_kept(ledger))
+                for rows in (self.why == _RECOGNISED, self.why == "")
+            )
+            names |= {*filter(None, losing.unique().to_pylist())} - {*staying.unique().to_pylist()}
+        return {name for name in names if key_of("person", name) not in self._before.keys}
+
+    def _find_source(self, name: str, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
+        """The ``rows`` that have this key or path, or else what ``name`` means today. Refuses a name of different videos."""
         ledger, sources = self._ledger, qualify(self._ledger, "source_key")
+        if not rows.any() and (first := equal(sources, _FIRST.sub("", name))).any():
+            return first
+        if not rows.any() and (inside := self._inside(name)).any():
+            return inside
+        at_path = equal(ledger["path_now"], str(Path(name).absolute())) | equal(
+            ledger["path_now"], os.path.realpath(name)
+        )
         has_name = pc.ends_with(ledger["path_now"], f"/{name}").fill_null(False).to_numpy()
         keys = pc.binary_join_element_wise("/", ledger["source_key"], "")
         today = has_name & ~pc.ends_with(keys, f"/{name}").fill_null(False).to_numpy()
         if not rows.any() and today.any() and len(paths := ledger["path_now"].filter(has_name).unique()) > 1:
             raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
-        rivals = (today | equal(ledger["path_now"], name)) & self._is_renamed
-        if rivals.any() and not equal(sources, name).any():
-            meant = (rows | rivals) & ~ledger["replaced"].to_numpy()
-            files = zip(
-                ledger["file_checksum"].filter(meant).to_pylist(), sources.filter(meant).to_pylist(), strict=True
-            )
-            if len(names := sorted({*{file: source for file, source in files if file}.values()})) > 1:
-                raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(names)}")
-        return rows if rows.any() else np.asarray(today, bool)
+        rivals = at_path if equal(sources, name).any() else at_path | (today & self._is_renamed)
+        rows = rows if rows.any() else np.asarray(today | at_path, bool)
+        meant = with_columns(ledger, name=sources).filter((rows | rivals) & ~ledger["replaced"].to_numpy())
+        if len(choices := _list_videos(meant)) > 1:
+            raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(choices)}")
+        return rows
 
     @cached_property
     def _is_renamed(self) -> npt.NDArray[np.bool_]:
@@ -306,6 +328,20 @@ class Choice:
         """A column of :mod:`faceloom.shards.relations` for each row; null where nobody has looked."""
         known = pa.concat_tables([RELATIONS.empty_table(), *relations])
         return related(self._ledger, known)[column]
+
+
+def _list_videos(rows: pa.Table) -> list[str]:
+    """For each video in these ``rows``, a ``name`` that means no other. A backup may have another version under that name."""
+    by_file = {
+        row["file_checksum"]: row for row in rows.select(["file_checksum", "name", "path_now"]).drop_null().to_pylist()
+    }
+    paths = {row["name"]: row["path_now"] for row in by_file.values()}
+    names = []
+    for name in sorted(paths):
+        is_shadowed = any(path.endswith(f"/{name}") for other, path in paths.items() if other != name)
+        suffix = Path(name).suffix
+        names.append(f"{name.removesuffix(suffix)}~1{suffix}" if is_shadowed else name)
+    return names
 
 
 def _name_clips(rows: pa.Table) -> pa.ChunkedArray:

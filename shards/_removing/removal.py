@@ -259,6 +259,8 @@ class _Removal:
                 **self._forget(self._in_work),
             }
             self._in_work.model_copy(update=update).save(self._next, NEXT_RECORD_NAME)
+        else:
+            remove_files([self._root / NEXT_RECORD_NAME])  # a finished run may have left it, with the ids of these rows
         clips = {part: {*analysed.get(part, ()), *self._clips.get(part, ())} for part in {*analysed, *self._clips}}
         self._write_beside(new, reviewed, {*clips, *self._lost.doubtful_parts})
         prepare_without(self._survey, self._next, clips, self._lost)
@@ -349,6 +351,10 @@ def _remove_uncommitted(root: Path) -> None:
             raise UserError(
                 f"{folder} may hold this footage, but cannot be deleted; delete it and its files, then run this again"
             )
+    _remove_unfinished_blocks(root)
+
+
+def _remove_unfinished_blocks(root: Path) -> None:
     layers = {BASE_LAYER: (LEDGER_FOLDER,)} | {name: (LAYERS_FOLDER, name) for name in layer_names(root)}
     committed = {
         layer: {name.partition(".")[0] for name in file_names(root.joinpath(*folder))}

@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Mapping, Sequence
+from itertools import product
 from pathlib import Path
 
 import pyarrow as pa
@@ -17,18 +18,21 @@ from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.storage import files_below, read_bytes, remove_files, write_table
 from faceloom.shards._format.worse_copies import read_copies, without, write_copies
 from faceloom.shards._repairing.damage import has_intact_fragment
+from faceloom.shards._repairing.gaps import find_gaps, prepare_layer
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
     SHARD_FOLDER,
     DatasetRecord,
     ManifestSummary,
+    _Rewritten,
+    _Takedown,
     index_path,
     ledger_path,
     part_name,
     tar_path,
 )
 from faceloom.shards.index import read_layer_file
-from faceloom.shards.layers import layer_ledger_path, layer_names
+from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_names
 
 
 def read_prepared(root: Path, part: int) -> pa.Table:
@@ -41,7 +45,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     """Replace these ``parts``, and return the new record. The caller holds the lease.
 
     If they have their old bytes, the record stays as it is, and so does all that depends on it. Otherwise the dataset goes
-    on under a new checksum, and its layers lose the parts with other samples.
+    on under a new checksum, and its layers lose the parts with other samples. Samples that are only left out become gaps.
     """
     prepared, shards, ledger, changed = root / NEXT_FOLDER, list(record.shards), list(record.ledger), {}
     only_shards = set()
@@ -59,29 +63,54 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     remove_files([path for path in beside if path.stem in only_shards])
     new = record.model_copy(update={"shards": tuple(shards), "ledger": tuple(ledger)})
     if changed:
-        new = _continue(root, record, new, changed)
+        other = [part for part in changed if shards[part].sha256 != record.shards[part].sha256]
+        gaps = [each for part in other if (each := find_gaps(root, record, shards[part]))]
+        layers, rewritten = _prepare_layers(root, record, other, gaps)
+        new = _continue(root, record, new, changed, [*gaps, *rewritten])
+        for layer in layers:
+            layer.model_copy(update={"base": new.checksum} if layer.base == record.checksum else {}).save(prepared)
         _prepare_tables(root, changed)
         remove_volumes(root, changed)
     for part in changed:
         remove_analysis(root, part)
-        for layer in layer_names(root) if shards[part].sha256 != record.shards[part].sha256 else ():
-            remove_files([layer_ledger_path(root, layer, part)])
-            remove_files([tar_path(root, part, layer), index_path(root, part, layer)])
     new.save(prepared)
     record._give_way(root)
     return new
 
 
-def _continue(root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table]) -> DatasetRecord:
+def _prepare_layers(
+    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_Rewritten]
+) -> tuple[list[LayerRecord], list[_Rewritten]]:
+    """The layers that follow the ``gaps``, and how. The others lose these ``parts``."""
+    layers, rewritten = [], []
+    for name in layer_names(root):
+        if len(gaps) == len(parts) and (made := prepare_layer(root, record, name, gaps)):
+            layers.append(made[0])
+            rewritten += made[1]
+            continue
+        for folder, part in product((root / NEXT_FOLDER, root), parts):
+            remove_files([layer_ledger_path(folder, name, part)])
+            remove_files([tar_path(folder, part, name), index_path(folder, part, name)])
+    return layers, rewritten
+
+
+def _continue(
+    root: Path, old: DatasetRecord, new: DatasetRecord, changed: Mapping[int, pa.Table], gaps: Sequence[_Rewritten]
+) -> DatasetRecord:
     """``new`` as the successor of ``old``. Also prepares the record of a run that is adding clips."""
     blocks = old.manifest.blocks
     before = tuple(map(old.manifest.block_rows, range(blocks)))
     counts = tuple(changed[part]["of_clip"].null_count if part in changed else before[part] for part in range(blocks))
-    same = min((part for part in changed if new.shards[part].sha256 != old.shards[part].sha256), default=blocks)
+    unbridged = changed.keys() - {each.part for each in gaps}
+    same = min((part for part in unbridged if new.shards[part].sha256 != old.shards[part].sha256), default=blocks)
     grown = {checksum: count for checksum, count in {**old.grown_from, old.checksum: blocks}.items() if count <= same}
     summary = ManifestSummary.of(old.manifest.sha256, 0, old.manifest.block_clips, counts)
     update = {"manifest": summary, "continues": (*old.continues, old.checksum), "grown_from": grown}
     new = new.model_copy(update=update)._succeeding(old, "repair")
+    if gaps:
+        new = new.model_copy(
+            update={"removals": (*old.removals, _Takedown(base=old.checksum, rewritten=tuple(gaps), doubtful=()))}
+        )
     if (adding := old.in_work(root)) is old:
         remove_files([root / NEXT_RECORD_NAME])  # a finished run may have left it, and it would count again
         return new

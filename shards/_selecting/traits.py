@@ -121,14 +121,16 @@ def read_traits(root: Path, record: DatasetRecord) -> Traits:
     return traits_of(root, record, ledger_fragments(root, COLUMNS))
 
 
-def samples_meeting(table: SampleTable, traits: Traits, where: str | None) -> npt.NDArray[np.bool_]:
+def samples_meeting(
+    table: SampleTable, traits: Traits, where: str | None, *, may_be_none: bool = False
+) -> npt.NDArray[np.bool_]:
     """Which samples meet the condition, if there is one. Raises :class:`UserError` if it is not valid, or if none does."""
     if where is None:
         return np.ones(len(traits), bool)
     from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
 
     meet = traits.among(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
-    if not meet.any():
+    if not (meet.any() or may_be_none):
         raise UserError(f"no kept clip meets: {where}")
     return meet
 

@@ -14,6 +14,7 @@ from faceloom.shards._format.people import read_people
 from faceloom.shards._format.places import read_samples
 from faceloom.shards._format.sides import SCHEMA, hash_ids, read_sides
 from faceloom.shards._format.storage import file_names
+from faceloom.shards._matching.renaming import Renaming
 from faceloom.shards.dataset import DatasetRecord
 
 HELD_OUT = "-held-out"
@@ -30,19 +31,29 @@ def list_sides(split: str, keys: pa.Array, held: NDArray[np.bool_]) -> pa.Table:
     return pa.table([pa.repeat(split, len(keys)), keys, held], schema=SCHEMA).drop_null()
 
 
-def find_earlier(root: Path, out: Path, split: str) -> pa.Table:
+def find_earlier(root: Path, out: Path, split: str) -> tuple[pa.Table, pa.Array]:
     """What the dataset ``root`` has stored of ``split``, and what the splits beside ``out`` show.
 
     Released versions stored nothing, nor does a user who may only read the dataset. A split of other footage does no harm:
-    it has other ids. Raises :class:`UserError` if a table is damaged.
+    it has other ids. But an overwritten video has the old ids, perhaps for another face. So its keys come apart, and only
+    if they were trained on. Raises :class:`UserError` if a table is damaged.
     """
     found = [read_sides(root).filter(pc.field("split") == split)]
+    unsure = [pa.array([], pa.string())]
     for half, is_held in _find_halves(out.absolute().parent, split):
         if half != root.absolute():  # a half may be split again
-            columns = read_samples(half)["track"], read_people(half, ["person"])["person"]
-            ids = pa.concat_arrays([each.unique() for each in columns])
-            found.append(list_sides(split, hash_ids(ids), np.full(len(ids), is_held)))
-    return pa.concat_tables(found)
+            renaming = Renaming(half, root)
+            changed = pa.array(map("/".join, filter(renaming.is_other_video, renaming.before)), pa.string())
+            for rows, name in (
+                (read_samples(half), "track"),
+                (read_people(half, ["dataset", "source_key", "person"]), "person"),
+            ):
+                is_other = pc.is_in(pc.binary_join_element_wise(rows["dataset"], rows["source_key"], "/"), changed)
+                ids = rows[name].filter(pc.invert(is_other)).unique()
+                found.append(list_sides(split, hash_ids(ids), np.full(len(ids), is_held)))
+                if not is_held:
+                    unsure.append(rows[name].filter(is_other).unique())
+    return pa.concat_tables(found), hash_ids(pa.concat_arrays(unsure).drop_null())
 
 
 def _find_halves(folder: Path, split: str) -> Iterator[tuple[Path, bool]]:

@@ -59,11 +59,13 @@ def split_people(root: Path, record: DatasetRecord, rows: pa.Table, out: Path, s
     sizes = np.bincount(ties.group, ties.chosen).astype(np.int64)  # training would skip the others
     # An id outlasts another cut, and a track outlasts a merge.
     keys, group = pa.concat_arrays([hash_ids(track_of(rows)), hash_ids(ties.person)]), np.tile(ties.group, 2)
-    earlier = find_earlier(root, out, name)
+    earlier, unsure = find_earlier(root, out, name)
     was_held, was_trained = (
         np.bincount(group, np.asarray(pc.is_in(keys, earlier["key"].filter(on_side)))) > 0
         for on_side in (earlier["held"], pc.invert(earlier["held"]))
     )
+    # A trimmed video must not bring a trained face into the held-out half.
+    was_trained |= (np.bincount(group, np.asarray(pc.is_in(keys, unsure))) > 0) & ~was_held
     # The order of released versions: where nobody looks alike, the same dataset and seed give the same split.
     order = pa.array(ties.group[ties.chosen]).unique().to_numpy()
     order = order[permutation(len(order), "hold out", seed)]

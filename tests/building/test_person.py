@@ -129,7 +129,7 @@ def test_a_reviewers_name_finds_its_person_and_so_do_a_former_name_and_id(tmp_pa
 
     def chosen_by(who):
         request = Request(Path("footage"), out, person=[who])
-        choose_people(request, Wanted.of(request, config, manifest, None, downloads=False), config).lines()
+        choose_people(request, Wanted.of(request, config, manifest, [], downloads=False), config).lines()
         return chosen(out)
 
     assert chosen_by("Zoe\u0308 [b]") == ["again.mp4", "anna.mp4"]

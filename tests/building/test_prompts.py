@@ -89,7 +89,7 @@ class Built:
 
     def run(self, view=SAMPLES, new=True, reused=None, **options):
         """Returns the last line."""
-        prompts = Prompts(Request(self.out, self.out, **options), reused, new=new)
+        prompts = Prompts(Request(self.out, self.out, **options), [reused] if reused else [], new=new)
         prompts.apply(view, Console(quiet=True))
         return "\n".join(prompts.lines())
 
@@ -427,7 +427,7 @@ def test_stored_sentences_and_the_texts_of_a_users_own_source_stay(tmp_path):
 def test_the_check_wants_a_finished_answer(tmp_path, server, reply, told):
     server.of_grey = reply
     with pytest.raises(UserError, match=told):
-        Prompts(Request(tmp_path, tmp_path, captioner=server.url), None, new=True).check()
+        Prompts(Request(tmp_path, tmp_path, captioner=server.url), [], new=True).check()
 
 
 @pytest.mark.parametrize("command", ["build", "captions"])

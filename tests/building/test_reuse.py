@@ -42,7 +42,7 @@ def old(footage, tmp_path):
 
 
 def would_be_sampled(footage, old, out):
-    setup = Setup(Request(footage, out, reuse=old.parent), Console(quiet=True))
+    setup = Setup(Request(footage, out, reuse=[old.parent]), Console(quiet=True))
     with setup.listing() as manifest:
         return [clip.source_key for clip in sample(setup.prepare_plan(setup.config, manifest), 9)[0]]
 
@@ -91,7 +91,7 @@ def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(ol
 
 def test_savings_that_would_repeat_earlier_work_stay_off_unless_the_user_sets_them(footage, old, tmp_path):
     def find_savings(*overrides, config=None):
-        request = Request(footage, tmp_path / "new", reuse=old.parent, overrides=overrides, config=config)
+        request = Request(footage, tmp_path / "new", reuse=[old.parent], overrides=overrides, config=config)
         config = Setup(request, Console(quiet=True)).request.recipe.settings(Hardware([node(2, 16)]))
         analysis = config.analysis
         return config.census.skim, analysis.compact, config.crop.yuv, config.flow.quick, analysis.defer_others

@@ -262,7 +262,7 @@ def test_a_takedown_holds_for_changed_and_renamed_files(studio, run, tmp_path):
     studio.put("a.mp4", "x", 5)
     shutil.move(studio.footage / "b.mp4", studio.footage / "y.mp4")
     assert (studio.build(), studio.rows()) == ([], ["c.mp4"])
-    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["c.mp4"]
+    assert studio.build(out=tmp_path / "cut", reuse=[studio.out]) == ["c.mp4"]
     assert studio.build(out=tmp_path / "cut") == []
 
 
@@ -366,7 +366,7 @@ def test_a_taken_down_file_stays_out_under_the_name_of_another(studio, run, tmp_
     take_down(studio, run, "a.mp4")
     swap(studio.footage / "a.mp4", studio.footage / "b.mp4")
     assert studio.build() == studio.build() == []
-    assert studio.build(out=tmp_path / "cut", reuse=studio.out) == ["b.mp4", "c.mp4"]
+    assert studio.build(out=tmp_path / "cut", reuse=[studio.out]) == ["b.mp4", "c.mp4"]
     assert read_ledger(tmp_path / "cut")["file_checksum"] == read_ledger(studio.dataset)["file_checksum"]
 
 
@@ -405,7 +405,7 @@ def test_a_changed_source_that_is_partly_taken_down_gets_no_new_ids(studio, run,
     studio.put("a.mp4", "x", 5)
     write_list(studio, "path,start,end", "a.mp4,0,2", "a.mp4,2,4")
     assert studio.build(table) == []
-    assert studio.build(table, tmp_path / "cut", reuse=studio.out) == ["a.mp4"]
+    assert studio.build(table, tmp_path / "cut", reuse=[studio.out]) == ["a.mp4"]
 
 
 def test_a_renamed_folder_resumes_while_all_its_rows_are_replaced(studio, tmp_path):
@@ -493,8 +493,8 @@ def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
 def test_a_second_cut_names_the_videos_that_only_the_first_has(studio, tmp_path):
     studio.build()
     (studio.footage / "b.mp4").unlink()
-    studio.build(out=tmp_path / "cut", reuse=studio.out)
-    assert f"note: b.mp4: not in this footage, so only {studio.out} has its clips" in studio.output.getvalue()
+    studio.build(out=tmp_path / "cut", reuse=[studio.out])
+    assert f"note: b.mp4: not in this footage, so only {studio.out}/dataset has its clips" in studio.output.getvalue()
 
 
 def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run):

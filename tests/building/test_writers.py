@@ -38,7 +38,7 @@ def _without_ray(monkeypatch):
 
 def prompts_of(root, **options):
     root.mkdir(parents=True, exist_ok=True)
-    return Prompts(Request(root.parent, root.parent, **options), None, new=True)
+    return Prompts(Request(root.parent, root.parent, **options), [], new=True)
 
 
 def write(root, part, describe=None):

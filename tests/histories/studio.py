@@ -6,6 +6,7 @@ A take's number is a grey patch in its frames, whatever the product believes.
 """
 
 import io
+import json
 import pickle
 import tarfile
 from contextlib import redirect_stderr, redirect_stdout
@@ -39,7 +40,7 @@ from faceloom.shards._format.changed_columns import with_columns
 from faceloom.shards._format.decisions import Decision, read_decisions, write_decisions
 from faceloom.shards._format.people import EMBEDDINGS_TABLE
 from faceloom.shards._format.places import place_of, read_samples
-from faceloom.shards._format.storage import files_below, write_atomic
+from faceloom.shards._format.storage import files_below, make_folder, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
 
@@ -108,11 +109,23 @@ def _read_tables(folder):
     return (file.read() for file in files if file.num_row_groups)  # pyarrow 18 cannot read the others
 
 
-def takes_below(folder, suffix=""):
-    """The takes in all tars, videos and stills."""
-    files = [file for file in files_below(folder) if file.name.endswith(suffix)]
-    loose = (recognise(file.read_bytes()) for file in files if file.suffix in (".mp4", ".jpg"))
-    return {*loose, *(take for file in files if file.suffix == ".tar" for take in _read_tar(file).values())}
+def takes_below(folder, suffix="", but=None):
+    """The takes in all tars, videos and pictures, ``but`` for the folders of that name."""
+    files = (file for file in files_below(folder) if file.name.endswith(suffix) and but not in file.parts)
+    return set().union(*map(takes_in, files))
+
+
+def takes_in(file):
+    if file.suffix == ".tar":
+        return {*_read_tar(file).values()}
+    return {recognise(file.read_bytes())} if file.suffix in (".mp4", ".jpg", ".png") else set()
+
+
+def copy_over(folder, copy):
+    """As ``cp -r folder/. copy``, which deletes nothing."""
+    for file in files_below(folder):
+        make_folder((place := copy.joinpath(*file.parts[len(folder.parts) :])).parent)
+        place.write_bytes(file.read_bytes())
 
 
 def _read_tar(tar):
@@ -227,17 +240,23 @@ def _decide(runner, clip):
 def _export(runner):
     plan = runner._plan
     cutter = ClipCutter(
-        str(plan.dataset), str(plan.out), plan.target, plan.record.lengths, StorageConfig(), plan.shapes
+        str(plan.dataset),
+        str(plan.out),
+        plan.target,
+        plan.record.lengths,
+        StorageConfig(),
+        plan.shapes,
+        runner._checksums and runner._checksums.earlier,
     )
-    if plan.target._packed:
+    if plan.target.together:
         cutter._write_videos = partial(_write_videos, cutter)
     for part, clips in plan.blocks_left():
         runner.write(part, [_cut(cutter, plan, clip) for clip in clips], [])
 
 
 def _write_videos(cutter, take, *more):
-    paths = [cutter._path(part, take.kept) for part in ("video", "landmarks")]
-    if (key := (Path(take.probed.path).read_bytes(), take.shown[0])) not in _exported:
+    paths = [cutter._path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter._target.parts]
+    if (key := (Path(take.probed.path).read_bytes(), take.shown[0], paths[-1].suffix)) not in _exported:
         ClipCutter._write_videos(cutter, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
     for path, data in zip(paths, _exported[key], strict=True):
@@ -245,9 +264,10 @@ def _write_videos(cutter, take, *more):
 
 
 def _cut(cutter, plan, kept):
-    if kept.unfit or plan.target._packed or not Path(kept.clip.path).exists():
+    if kept.unfit or kept._aside or plan.target.together or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
     key = Path(kept.clip.path).read_bytes(), cutter._field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
+    key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:
         if not (cut := cutter.cut(kept)[0]).failure:
@@ -260,10 +280,10 @@ def _cut(cutter, plan, kept):
 
 
 class Studio:
-    def __init__(self, folder, out=None):
-        self.footage, self.out = folder / "talks", out or folder / "out"
-        self.given = self.footage
-        self.footage.mkdir()
+    def __init__(self, folder, out=None, name="talks"):
+        self.footage, self.out = folder / name, out or folder / "out"
+        self.given, self.target = self.footage, "musubi"
+        self.footage.mkdir(parents=True)
 
     @property
     def dataset(self):
@@ -282,12 +302,15 @@ class Studio:
         self.given.write_text("\n".join(lines))
 
     def build(self, settings=None, out=None, **options):
-        options = {"target": "musubi", "frames": 65, "size": "144x96", "caption": "plain", "quiet": True} | options
-        return faceloom.build(self.given, out or self.out, settings=SETTINGS | (settings or {}), **options)
+        options = {"target": self.target, "frames": 65, "size": "144x96", "caption": "plain", "quiet": True} | options
+        settings = SETTINGS | (settings or {})
+        if self.target != "musubi":
+            options["fps"], settings["measures.transcript"] = 16, False
+        return faceloom.build(self.given, out or self.out, settings=settings, **options)
 
-    def export_to(self, out):
+    def export_to(self, out, *more):
         options = ("--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain")
-        code, told = self.run("export-clips", *options, "--out", out)
+        code, told = self.run("export-clips", *options, *more, "--out", out)
         assert code == 0, told
 
     def run(self, command, *arguments, dataset=None):
@@ -336,5 +359,15 @@ class Studio:
         return {recognise(each.read_bytes()) for each in self.export.glob("images/*.jpg")}
 
     def exported(self):
-        videos = self.export.glob("videos/*.mp4")
-        return sorted((recognise(each.read_bytes()), each.with_suffix(".txt").read_text()) for each in videos)
+        return sorted((take, details["caption"]) for take, details, _ in self.read_clips())
+
+    def read_clips(self):
+        """The take of each clip that the trainer gets, its JSON, and the take in its reference image."""
+        for each in unpack(self.export).values():
+            details = json.loads(each["meta.json"]) | {"caption": each["prompt.txt"].decode()}
+            yield recognise(each["video.mp4"]), details, recognise(each["reference.jpg"])
+        for video in self.export.glob("videos/*.mp4"):
+            yield recognise(video.read_bytes()), {"caption": video.with_suffix(".txt").read_text()}, None
+        for video in self.export.glob("clips/*.mp4"):
+            details, image = (video.with_suffix(suffix).read_bytes() for suffix in (".json", ".png"))
+            yield recognise(video.read_bytes()), json.loads(details), recognise(image)

@@ -11,8 +11,7 @@ import shutil
 import tempfile
 from collections import Counter
 from copy import deepcopy
-from dataclasses import dataclass, field
-from functools import partial
+from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
 from unittest.mock import patch
@@ -37,15 +36,18 @@ from tests.histories.studio import (
     OF_STRANGER,
     TAKES,
     Studio,
+    copy_over,
     find_embedded,
     find_vectors,
     read_texts,
     recognise,
     takes_below,
+    takes_in,
     unpack,
     work_here,
 )
 
+NAMES = "anna", "ben"
 STEPS, TEXTS = 15, ["He smiles.", "He frowns.", None]
 
 
@@ -67,6 +69,11 @@ class Video:
     restorable: bool = False
     restored: bool = False
     has_row: bool = True
+    table: str = "talks.csv"
+
+    @property
+    def is_present(self):
+        return self.exists and self.listed
 
     @property
     def is_stranger(self):
@@ -89,12 +96,19 @@ class Model:
     """The last split: for training, and held out."""
     made: list[str] = field(default_factory=list)
     """The folders with what was made from the dataset."""
+    named: list[str] = field(default_factory=list)
+    """The folders that a takedown must name: copies of the build, and the builds that it has reused."""
+    cut_before: set[int] = field(default_factory=set)
+    """The takes that the export can give without their footage."""
     sought: int | None = None
     """The take that the kept phrase means."""
 
     def list_labels(self):
         labels = {take: (each.text, each.licence) for each in self.videos if each.listed for take in each.takes}
         return labels | {take: old for each in self.videos if each.restored for take, old in each.former.items()}
+
+    def list_present(self):
+        return {take for each in self.videos if each.is_present for take in each.takes}
 
     def list_samples(self):
         return sorted(
@@ -112,6 +126,7 @@ class Reader:
         with self.open() as loader:
             self.order = [self.read(loader) for _ in range(2 * STEPS)]
         self.takes, self.loader = {take for batch in self.order for take in batch}, self.open()
+        self.gaps = set()
 
     def read(self, loader):
         return [recognise(bytes(video)) for video in next(loader)["video.mp4"]]
@@ -120,13 +135,13 @@ class Reader:
         with self.open(self.loader.state()) as resumed:
             assert self.read(resumed) == (takes := self.read(self.loader))
         assert {*takes} <= self.takes - erased
-        assert all(was == take or was in erased for was, take in zip(self.order.pop(0), takes, strict=True))
+        assert all(was == take or was in erased | self.gaps for was, take in zip(self.order.pop(0), takes, strict=True))
 
 
 class History(RuleBasedStateMachine):
     """Hypothesis draws only the seed. Its own choices would repeat a few kinds of step in each history."""
 
-    left_out, examples = (), 3
+    target, left_out, examples = "musubi", (), 3
 
     def __init__(self, tally, s3):
         super().__init__()
@@ -134,6 +149,8 @@ class History(RuleBasedStateMachine):
         self.base = location(f"s3://footage/{self.folder.name}") if s3 else self.folder
         self.studio, self.model, self.unused = Studio(self.folder, self.base / "out"), Model(), [*TAKES[::2]]
         self.edits, self.backup, self.told, self.reader = "", None, [], None
+        self.studio.target, self.table, self.is_erasing = self.target, "talks.csv", False
+        self.mirrors, self.retired, self.removed, self.unknown = [], [], Counter(), {}
 
     def teardown(self):
         note("\n".join(self.told))
@@ -145,66 +162,100 @@ class History(RuleBasedStateMachine):
     @initialize(random=st.randoms(use_true_random=True))
     def begin(self, random):
         self.random, self.by_list = random, random.random() < 0.4
+        self.has_names = self.by_list and random.random() < 0.5
         self.tally["histories"] += 1
         self.shoot()
         self.add()
 
     @rule()
     def step(self):
-        videos, present = self.model.videos, [each for each in self.model.videos if each.exists and each.listed]
-        names, listed = (
-            Counter(name for each in videos for name in each.names),
-            [each for each in videos if each.listed],
-        )
+        videos, samples = self.model.videos, self.model.list_samples()
+        present, listed = [each for each in videos if each.is_present], [each for each in videos if each.listed]
+        # A build refuses a folder or list without any video.
+        spare = [each for each in videos if any(other is not each and other.table == each.table for other in present)]
+        names = Counter(name for each in videos for name in each.names)
         # Receipts know a file by its path, so a takedown also restricts the other videos of that name.
-        unique = [each for each in videos if all(names[name] == 1 for name in each.names)]
-        whole = all(each in present and not each.restored for each in videos) and videos
-        # A repair omits replaced samples, and the export may hold the neighbour of a cut as one.
-        irreplaceable = any(each.restored or (each.takes[0] in self.model.cut and not each.exists) for each in videos)
-        plain = videos == unique and not any(each.former for each in videos)
+        unique = [each for each in videos if all(names[name] + self.retired.count(name) == 1 for name in each.names)]
+        plain = videos == unique and not any(each.former for each in videos) and not self.retired
         subjects = {
             self.add: self.unused,
+            self.add_list: self.by_list and self.unused,
+            self.join: self.unused,
             self.reuse_name: self.unused and [*(names.keys() - {each.names[-1] for each in videos if each.exists})],
             self.overwrite: self.unused and [each for each in present if not each.former],
             self.trim: [each for each in present if not each.former],
             self.restore: [each for each in listed if each.former and each.restorable and not each.restored],
             self.rename: present,
-            self.delete: present[1:] and present,
-            self.relabel: [each for each in listed if each.has_row] if self.by_list else present,
-            self.toggle_row: self.by_list and [each for each in videos if each.has_row and present != [each]],
+            self.delete: [each for each in present if each in spare],
+            self.relabel: [
+                each for each in listed if each.is_present or (self.by_list and each.has_row and each in spare)
+            ],
+            self.toggle_row: self.by_list and [each for each in spare if each.has_row],
             self.edit_configuration: videos,
             self.drop_or_keep: listed,
             self.caption: listed,
-            self.cut: present,
-            self.choose_person: whole,
-            self.cut_stills: whole,
+            self.cut: listed,
+            self.choose_person: listed,
+            self.cut_stills: videos,
             self.add_search: videos,
-            self.spot_check: self.model.list_samples() and videos,
-            self.build_anew: whole,
-            self.repack: self.model.list_samples() and videos,
-            self.hold_out: len({each[0] in OF_STRANGER for each in self.model.list_samples()}) > 1 and videos,
-            self.export_elsewhere: self.model.list_samples() and whole,
-            self.cut_again: whole,
-            self.take_down: present[1:] and unique,
-            self.take_down_person: len({each.is_stranger for each in present}) > 1 and plain and present,
+            self.spot_check: samples and videos,
+            self.build_anew: videos,
+            self.repack: samples and videos,
+            self.hold_out: len({each[0] in OF_STRANGER for each in samples}) > 1 and videos,
+            self.export_elsewhere: samples and videos,
+            self.cut_again: videos,
+            self.copy: unique,
+            self.take_down: [each for each in unique if present != [each]],
+            self.take_down_person: plain
+            and [each for each in listed if any(other.is_stranger != each.is_stranger for other in present)],
             self.bring_back: self.model.barred,
-            self.damage: videos == listed and not irreplaceable and videos,
-            self.back_up: not self.backup and whole,
+            self.damage: videos == listed and not any(each.restored for each in videos) and videos,
+            self.damage_export: present,
+            self.back_up: not self.backup and videos,
             self.restore_backup: self.backup and videos,
         }
         subjects |= {getattr(self, name): None for name in self.left_out}
         change, among = self.random.choice([each for each in subjects.items() if each[1]])
+        if videos == present and spare and self.random.random() < 0.3:
+            change, among = self.delete, spare
         subject = self.random.choice(sorted(among, key=str))
         self.told.append(f"{change.__name__} {subject}")
         self.tally[change.__name__] += 1
+        self.tally[f"{change.__name__} without footage"] += not all(each.exists for each in videos)
+        self.table = getattr(subject, "table", self.table)
         change(subject)
 
     def add(self, _=None):
         self.shoot()
         self.build()
 
+    def add_list(self, _):
+        self.table = f"list{len(self.told)}.csv"
+        self.shoot()
+        if self.has_names and self.removed[(video := self.model.videos[-1]).is_stranger]:
+            self.studio.write_list("path,person", f"{video.names[0]}.mp4,{NAMES[video.is_stranger]}0", name=self.table)
+            self.studio.build()
+            assert self.studio.stored().isdisjoint(video.takes)
+            self.tally["withheld name"] += 1
+        self.build()
+
+    def join(self, _):
+        other = Studio(self.folder / (name := f"other{len(self.told)}"), self.base / name / "out", name)
+        self.shoot()
+        other.target, video = self.target, self.model.videos[-1]
+        other.put(video.names[0], *video.takes)
+        other.build()
+        if self.random.random() < 0.3:
+            assert other.run("takedown", "--source", f"{video.names[0]}.mp4")[0] == 0
+            self.model.erased.update(self.model.videos.pop().takes)
+        else:
+            other.decide("drop", video.takes[0])
+            self.model.dropped.add(video.takes[0])
+        self.build_anew(None, other.out)
+
     def reuse_name(self, name):
         for each in self.model.videos:
+            self.table = each.table if name in each.names else self.table
             each.has_row &= each.names[-1] != name
         (self.studio.footage / f"{name}.txt").unlink(missing_ok=True)
         self.shoot(name)
@@ -213,6 +264,7 @@ class History(RuleBasedStateMachine):
     def overwrite(self, video, takes=None):
         video.former = dict.fromkeys(video.takes, (video.text, video.licence))
         video.restorable = not takes
+        self.model.cut_before -= {*(takes or ())}
         video.takes = takes or [first := self.unused.pop(0), first + 1]
         self.studio.put(video.names[-1], *video.takes)
         self.build()
@@ -253,20 +305,19 @@ class History(RuleBasedStateMachine):
         file.write_text(file.read_text() + self.edits)
 
     def drop_or_keep(self, video):
-        # A clip that was dropped before it was ever cut cannot come back without its video.
-        if (take := self.random.choice(video.takes)) not in self.model.dropped or video.exists:
-            self.model.dropped ^= {take}
-            self.review("drop" if take in self.model.dropped else "keep", take)
+        self.model.dropped ^= {take := self.random.choice(video.takes)}
+        self.review("drop" if take in self.model.dropped else "keep", take)
 
     def caption(self, video):
         self.model.texts[take := self.random.choice(video.takes)] = self.random.choice(TEXTS)
         self.review("caption", take, self.model.texts[take])
 
     def cut(self, video):
-        """This also rescues a dropped clip."""
+        """This also rescues a dropped clip. Without footage, it changes nothing."""
         if (take := video.takes[0]) not in self.model.cut:
-            self.model.cut.add(take)
-            self.model.dropped.discard(take)
+            if video.exists:
+                self.model.cut.add(take)
+                self.model.dropped.discard(take)
             self.review("cut", take)
 
     def choose_person(self, video):
@@ -277,8 +328,12 @@ class History(RuleBasedStateMachine):
             self.build(person=["all"])
 
     def cut_stills(self, _):
-        self.build(stills=(wanted := self.random.choice([0, 1])))
-        assert self.model.dropped or bool(self.studio.stills()) == bool(wanted)
+        before = self.studio.stills()
+        self.build(stills=0)
+        assert not self.studio.stills()
+        self.build(stills=1)
+        assert self.studio.stills() >= before
+        assert self.studio.stills() or self.model.dropped or not all(each.exists for each in self.model.videos)
 
     def add_search(self, video):
         self.model.sought = video.takes[0]
@@ -301,12 +356,28 @@ class History(RuleBasedStateMachine):
         if self.model.sought is not None:
             self.studio.check_search(self.model.sought, dataset)
 
-    def build_anew(self, _):
-        old, self.studio.out = self.studio.out, self.base / f"out{len(self.told)}"
-        self.edits, self.backup, self.model.made = "", None, []
-        self.lose_former(self.model.videos)
+    def build_anew(self, _, *others):
+        """What has no footage stays behind."""
+        model, origins = self.model, [self.studio.out, *others]
+        self.random.shuffle(origins)
+        self.studio.out = self.base / f"out{len(self.told)}"
+        self.retired += [name for each in model.videos if not each.is_present for name in each.names]
+        model.videos = [replace(each, restored=False) for each in model.videos if each.is_present]
+        model.named += [str(each) for each in origins]
+        self.edits, self.backup, self.mirrors, model.cut_before = "", None, [], set()
+        self.lose_former(model.videos)
         self.stop_reading()
-        self.build(reuse=old)
+        self.carry_out(lambda: self.build_all(reuse=origins))
+
+    def copy(self, video):
+        """A mirror is refreshed later. The other copies rehearse a takedown."""
+        copy_over(self.studio.out, out := self.base / f"copy{len(self.told)}")
+        self.model.named.append(str(out))
+        if self.random.random() < 0.5:
+            self.mirrors.append(out)
+        else:
+            assert self.studio.run("takedown", "--source", self.find_key(video), dataset=out)[0] == 0
+            assert takes_below(out).isdisjoint(video.takes)
 
     def repack(self, _):
         self.succeed("shards repack", "--scope", "training", "--out", out := self.make_room())
@@ -323,11 +394,16 @@ class History(RuleBasedStateMachine):
 
     def export_elsewhere(self, _):
         self.studio.export_to(out := self.make_room())
-        assert takes_below(out / "videos") == {each[0] for each in self.model.list_samples()}
+        assert (
+            takes_below(out / "videos") == {each[0] for each in self.model.list_samples()} & self.model.list_present()
+        )
 
     def cut_again(self, _):
-        self.studio.build(out=(out := self.make_room()), reuse=self.studio.out)
-        self.check_samples(out / "dataset")
+        self.build_all(out=(out := self.make_room()), reuse=self.studio.out)
+        wanted = [each for each in self.model.list_samples() if each[0] in self.model.list_present()]
+        assert self.studio.trained("licence", dataset=out / "dataset") == wanted
+        if self.model.sought is not None:
+            self.studio.check_search(self.model.sought, out / "dataset")
 
     def take_down(self, video):
         self.erase([video], "--source", self.find_key(video))
@@ -335,6 +411,7 @@ class History(RuleBasedStateMachine):
     def take_down_person(self, video):
         person = self.find_key(video, "person")
         self.erase([each for each in self.model.videos if each.is_stranger == video.is_stranger], "--person", person)
+        self.removed[video.is_stranger] += 1
         assert not any(person in read_texts(folder) for folder in self.list_folders())
         assert not any(video.is_stranger in find_embedded(folder) for folder in self.list_folders())
 
@@ -343,14 +420,23 @@ class History(RuleBasedStateMachine):
         self.model.erased |= {take for each in videos for take in (*each.takes, *each.former)}
         self.model.barred += [each.takes for each in videos]
         others = {take for each in self.model.videos for take in each.takes if take not in each.former}
-        before = {folder: takes_below(folder, ".tar") & others for folder in self.list_folders()}
-        if self.random.random() < 0.3:
+        before = {
+            folder: takes_below(folder, (".tar", ".mp4"), but="unknown") & others for folder in self.list_folders()
+        }
+        self.is_erasing = True
+        if self.random.random() < 0.3 or self.mirrors:
             self.carry_out(lambda: self.succeed("takedown", *request))
-        self.carry_out(lambda: self.succeed("takedown", *request, "--everywhere"))
+        for mirror in self.mirrors:
+            copy_over(self.studio.out, mirror)
+        first, *named = self.random.sample(folders := [self.studio.out, *self.model.named], len(folders))
+        self.carry_out(lambda: self.succeed("takedown", *named, *request, "--everywhere", dataset=first))
+        self.is_erasing = False
+        if self.target != "musubi":  # clips wait for other references
+            self.build()
         assert all(json.loads(each.read_bytes())["complete"] for each in self.studio.dataset.glob("takedowns/*.json"))
         names = "|".join(name for each in videos for name in each.names)
         for folder, takes in before.items():
-            assert takes <= takes_below(folder) <= {*TAKES} - self.model.erased
+            assert takes - self.unknown.get(folder, set()) <= takes_below(folder) <= {*TAKES} - self.model.erased
             assert self.model.sought is None or not find_vectors(folder) & self.model.erased
             assert not re.search(rf"(?<![\w~])({names})\.mp4", read_texts(folder)), folder
 
@@ -359,7 +445,6 @@ class History(RuleBasedStateMachine):
         self.build()
 
     def damage(self, video):
-        self.stop_reading()  # a repaired block may have other bytes
         newest = {take: key for key, take in self.studio.takes().items()}
         parts = (tar.name[:10] for tar in self.studio.dataset.glob("shards/*.tar"))
         part = next(each for each in parts if newest[video.takes[0]] in self.studio.takes(each))
@@ -377,10 +462,32 @@ class History(RuleBasedStateMachine):
             with pytest.raises(UserError, match=rf"lacks .*({keys}).*--forget shards"):
                 self.studio.build(repair=True)
             self.succeed("verify", "--forget", "shards")
+            self.stop_reading()
+            self.retired += [name for each in lacking for name in each.names]
+            for name in self.model.made:  # no build updates these, so they keep the clips of the forgotten block
+                self.unknown.setdefault(self.base / name, set()).update(held.values())
             self.model.videos = [each for each in self.model.videos if each not in lacking]
         self.lose_former(each for each in self.model.videos if each.former.keys() & held.values())
-        self.build(repair=True)
+        # A repair omits replaced samples, and the export may hold the neighbour of a cut as one.
+        self.model.cut_before -= {take for key, take in held.items() if lacking or key != newest[take]}
+        if self.reader:
+            self.reader.gaps |= {
+                take for key, take in held.items() if key != newest[take] or take not in self.model.list_labels()
+            }
+        if self.backup:
+            self.backup[0].cut_before -= {*held.values()}
+        self.mirrors = []
+        self.carry_out(lambda: self.build_all(repair=True))
         self.succeed("verify")
+
+    def damage_export(self, video):
+        for file in storage.files_below(self.studio.export):
+            if file.suffix in (".mp4", ".tar") and {*video.takes} & (takes := takes_in(file)):
+                file.unlink()
+                self.model.cut_before -= takes
+                if self.backup:
+                    self.backup[0].cut_before -= takes
+        self.build(repair=True)
 
     def back_up(self, _):
         files = (path for folder in (self.studio.footage, self.studio.dataset) for path in storage.files_below(folder))
@@ -389,13 +496,12 @@ class History(RuleBasedStateMachine):
     def restore_backup(self, _):
         """The export stays as it is."""
         self.stop_reading()
-        (self.model, files), self.backup = self.backup, None
+        (self.model, files), self.backup, self.mirrors = self.backup, None, []
         for folder in (self.studio.footage, self.studio.dataset):
             storage.remove_folder(folder)
         for path, data in files.items():
             storage.make_folder(path.parent)
             path.write_bytes(data)
-        self.lose_former(self.model.videos)
         self.build()
 
     def stop_reading(self):
@@ -404,7 +510,7 @@ class History(RuleBasedStateMachine):
         self.reader = None
 
     def read_on(self):
-        if self.reader and self.reader.takes - self.model.erased:
+        if self.reader and self.reader.takes - self.model.erased - self.reader.gaps:
             self.reader.check(self.model.erased)
             self.tally["reading with gaps"] += bool(self.reader.takes & self.model.erased)
         else:
@@ -418,7 +524,7 @@ class History(RuleBasedStateMachine):
         return self.base / name / "it"
 
     def list_folders(self):
-        return [self.studio.out, *(self.base / name for name in self.model.made)]
+        return [self.studio.out, *(self.base / name for name in self.model.made), *map(location, self.model.named)]
 
     def lose_former(self, videos):
         for each in videos:
@@ -426,7 +532,7 @@ class History(RuleBasedStateMachine):
 
     def shoot(self, name=None):
         first = self.unused.pop(0)
-        self.model.videos.append(Video([first, first + 1], [name or str(first)]))
+        self.model.videos.append(Video([first, first + 1], [name or str(first)], table=self.table))
         self.studio.put(name or first, first, first + 1)
 
     def find_key(self, video, column="source_key"):
@@ -443,24 +549,40 @@ class History(RuleBasedStateMachine):
             self.carry_out(lambda: self.succeed("review", "--update-export"))
 
     def build(self, **options):
-        if self.by_list:
-            rows = (each for each in self.model.videos if each.listed and each.has_row)
-            self.studio.write_list(
-                "path,caption,licence",
-                *(f"{file.name},," for file in self.studio.footage.glob("back*")),
-                *(f"{row.names[-1]}.mp4,{row.text or ''},{row.licence}" for row in rows),
-            )
+        self.write_list(self.table if self.table in self.list_tables() else self.list_tables()[0])
         self.carry_out(lambda: self.studio.build(**options))
 
-    def succeed(self, *command):
-        code, told = self.studio.run(*command)
+    def build_all(self, **options):
+        for table in self.list_tables():
+            self.write_list(table)
+            self.studio.build(**options)
+
+    def list_tables(self):
+        return sorted({each.table for each in self.model.videos if each.is_present})
+
+    def write_list(self, table):
+        def name(video):
+            return f"{NAMES[video.is_stranger]}{self.removed[video.is_stranger]}" if self.has_names else ""
+
+        if self.by_list:
+            rows = (each for each in self.model.videos if each.listed and each.has_row and each.table == table)
+            self.studio.write_list(
+                "path,caption,licence,person",
+                *(f"{file.name},,," for file in self.studio.footage.glob("back*")),
+                *(f"{row.names[-1]}.mp4,{row.text or ''},{row.licence},{name(row)}" for row in rows),
+                name=table,
+            )
+
+    def succeed(self, *command, **options):
+        code, told = self.studio.run(*command, **options)
         assert code == 0, told
+        self.told.append(told) if command[0] == "takedown" and "incomplete" in told else None
 
     def carry_out(self, command):
         """Some commands are stopped after one of their writes, and run again."""
         writes, stop = count(1), self.random.randint(1, self.random.choice([10, 60, 1000]))
         module, name, at = (storage, "_write_remote", 0) if self.s3 else (os, "replace", 1)
-        write = getattr(module, name)
+        write, before = getattr(module, name), takes_below(self.studio.export, (".mp4", ".tar"))
 
         def stopping(*given):
             write(*given)
@@ -476,40 +598,47 @@ class History(RuleBasedStateMachine):
             command()
         self.check_samples()
         self.check_export()
+        assert self.is_erasing or before <= takes_below(self.studio.export, (".mp4", ".tar"))
         assert self.studio.stills() <= self.model.list_labels().keys()
         assert not (self.model.erased and self.model.erased & self.studio.stored())
         self.read_on()
 
     def check_export(self):
-        assert self.studio.exported() == [each[:2] for each in self.model.list_samples()]
-        assert any(self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*"))
+        found, wanted = self.studio.exported(), [each[:2] for each in self.model.list_samples()]
+        self.model.cut_before.update(takes := {take for take, _ in found})
+        may_wait = self.is_erasing and self.target != "musubi"
+        assert found == [
+            each
+            for each in wanted
+            if each[0] in (takes if may_wait else self.model.cut_before | self.model.list_present())
+        ]
+        stored = self.studio.takes()
+        for _, details, shown in self.studio.read_clips():
+            if shown is not None:  # the first frames of a sample may be from the other take of its video
+                assert (lender := stored[details["reference_sample"]]) in dict(wanted)
+                assert shown // 2 == lender // 2
+        assert not self.edits or any(
+            self.edits in path.read_text() for path in self.studio.export.glob("dataset.toml*")
+        )
+
+
+class FolderHistory(History):
+    """Each clip has a reference image, which is often from another."""
+
+    target, left_out, examples = "folder", ("edit_configuration",), 1
 
 
 class PackedHistory(History):
-    """For ``webdataset``. A clip is cut again when the origin of its reference image goes, so all sources stay."""
+    """The same in tars, which take no stills."""
 
-    left_out = "delete", "restore", "edit_configuration", "cut_stills", "repack", "hold_out", "cut_again"
-    examples = 1
-
-    def __init__(self, tally, s3):
-        super().__init__(tally, s3)
-        self.studio.build = partial(self.studio.build, {"measures.transcript": False}, target="webdataset", fps=16)
-        self.is_erasing = False
-
-    def erase(self, *request):
-        self.is_erasing = True
-        super().erase(*request)
-        self.is_erasing = False
-        self.build()
-
-    def read_on(self):
-        pass
+    target, left_out, examples = "webdataset", ("edit_configuration", "cut_stills"), 1
 
     def carry_out(self, command):
         before, stops = unpack(self.studio.export), self.tally["stop"]
         with patch.object(tars, "write_tar", wraps=tars.write_tar) as writer:
             super().carry_out(command)
-        after, written = unpack(self.studio.export), {call.args[0].name for call in writer.mock_calls}
+        after, paths = unpack(self.studio.export), (call.args[0] for call in writer.mock_calls)
+        written = {each.name for each in paths if each.is_relative_to(self.studio.export)}
         changed = {own[key]["tar"] for own in (before, after) for key in own if before.get(key) != after.get(key)}
         if stops == self.tally["stop"] and "restore_backup" not in "".join(self.told[-1:]):
             assert written <= changed
@@ -517,20 +646,15 @@ class PackedHistory(History):
         self.tally["untouched shards"] += len({each["tar"] for each in after.values()} - written) * bool(written)
 
     def check_export(self):
-        samples, wanted = unpack(self.studio.export).values(), self.studio.trained("person")
-        found = sorted(
-            (recognise(each["video.mp4"]), each["prompt.txt"].decode(), json.loads(each["meta.json"])["person"] or None)
-            for each in samples
-        )
-        assert {*found} <= {*wanted} if self.is_erasing else found == wanted
-        takes, lenders = self.studio.takes(), (json.loads(each["meta.json"])["reference_sample"] for each in samples)
-        assert {takes[each] for each in lenders} <= {each[0] for each in wanted}
+        super().check_export()
+        found = [(take, each["caption"], each["person"] or None) for take, each, _ in self.studio.read_clips()]
+        assert {*found} <= {*self.studio.trained("person")}
         assert sum(each.samples for each in find_clip_shards(self.studio.export).shards) == len(found)
         assert not storage.files_below(self.studio.export / "unpacked")
 
 
 @pytest.mark.parametrize("place", ["disk", pytest.param("s3", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("history", [History, PackedHistory])
+@pytest.mark.parametrize("history", [History, FolderHistory, PackedHistory])
 def test_training_and_the_export_hold_what_the_model_says(monkeypatch, request, task_file, place, history):
     monkeypatch.setattr(contents, "VOLUME_PARTS", 2)
     monkeypatch.setattr(volumes, "SHARD_BYTES", 1_200_000)  # two or three clips

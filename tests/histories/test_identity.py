@@ -36,12 +36,12 @@ def test_a_name_that_was_given_up_is_a_new_source(reviewed, is_renamed):
         (reviewed.footage / "a.mp4").rename(reviewed.footage / "b.mp4")
     else:
         (reviewed.footage / "a.mp4").unlink()
-        with pytest.raises(UserError, match="no video"):
-            reviewed.build()
+        (reviewed.footage / "broken.mp4").write_bytes(b"x")  # an empty folder may be a disk that is not mounted
+        reviewed.build()
     reviewed.put("a", 2, 3)
     assert update(reviewed) == update(reviewed) == MINE + plain(2, 3)
     for name in ("a.mp4", reviewed.footage / "a.mp4"):
-        assert "talks/a.mp4, talks/a~2.mp4" in " ".join(
+        assert "talks/a~1.mp4, talks/a~2.mp4" in " ".join(
             reviewed.run("takedown", "--source", name, "--reason", "asked")[1].split()
         )
     assert reviewed.run("takedown", "--source", "talks/a.mp4", "--reason", "asked")[0] == 0
@@ -132,19 +132,24 @@ def test_an_inherited_drop_spares_other_footage_that_gets_the_id_of_its_sample(s
     assert update(studio) == plain(2, 4)
 
 
-def test_a_second_cut_gives_a_stranger_in_an_overwritten_file_nobody_elses_id_or_side(studio, tmp_path):
+@pytest.mark.parametrize(("is_updated", "beside"), [(True, False), (False, False), (True, True)])
+def test_a_second_cut_gives_a_stranger_in_an_overwritten_file_nobody_elses_id_or_side(
+    studio, tmp_path, is_updated, beside
+):
     def hold_out(name):
-        (tmp_path / name).mkdir()
-        studio.run("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", tmp_path / name / "it")
-        return takes_below(tmp_path / name / "it-held-out")
+        (folder := tmp_path / ("both" if beside else name)).mkdir(exist_ok=True)
+        studio.run("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", folder / name)
+        return takes_below(folder / f"{name}-held-out")
 
     for name, take in (("a", 0), ("b", 2), ("c", 4)):
         studio.put(name, take, take + 1)
     studio.build()
     assert hold_out("first") == {2, 3}
     studio.put("a", 6, 7)
-    studio.build()
-    people, old, studio.out = studio.trained("person"), studio.out, tmp_path / "second"
+    ids = {take: person for take, _, person in studio.trained("person")}
+    if is_updated:
+        studio.build()
+    old, studio.out = studio.out, tmp_path / "second"
     studio.build(reuse=old)
-    assert studio.trained("person") == people
+    assert [person for *_, person in studio.trained("person")] == [ids[take] for take in (2, 3, 4, 5, 2, 3)]
     assert hold_out("next") == {2, 3, 6, 7}

@@ -1,9 +1,12 @@
 """``build`` makes damaged blocks again, or names the footage that it lacks."""
 
+from unittest.mock import Mock
+
 import pyarrow as pa
 import pytest
 from PIL import Image
 
+import faceloom
 from faceloom.errors import UserError
 from faceloom.shards._format.storage import write_table
 from faceloom.shards._format.writer import write_layer
@@ -11,6 +14,8 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.storage.location import location
 from tests.curation.exports.test_following import tree
+from tests.histories.test_histories import Reader, Stopped
+from tests.shards.layered import add_latents
 
 TAR, FRAGMENT = "shards/part-00000.base.tar", "ledger/part-00000.parquet"
 
@@ -107,7 +112,7 @@ def test_a_layer_stays_with_the_same_samples_and_loses_only_a_block_that_differs
         grown.build()
         assert sorted(path.stem for path in grown.dataset.glob("layers/latents/*")) == parts
     record = DatasetRecord.load(grown.dataset)
-    assert (base in record.continues, base in record.grown_from) == (True, False)
+    assert (base in record.continues, base in record.grown_from) == (True, True)
 
 
 def test_a_remote_block_is_repaired(studio, s3):
@@ -152,3 +157,51 @@ def test_the_stills_of_an_emptied_block_go_with_its_footage(grown):
     grown.run("verify", "--forget", "shards")
     grown.build()
     assert grown.stills() in ({0}, {1})
+
+
+@pytest.mark.parametrize("lost", [TAR, FRAGMENT])
+def test_a_repair_finds_the_footage_in_a_renamed_folder(grown, tmp_path, lost):
+    grown.given = grown.footage.rename(tmp_path / "renamed")
+    remove(grown, lost)
+    grown.build()
+    assert (grown.trained(), grown.exported(), grown.run("verify")[0]) == (plain(0, 1, 2), plain(0, 1, 2), 0)
+
+
+@pytest.mark.parametrize("lost", [TAR, FRAGMENT, "shards/part-00000.base.parquet"])
+def test_a_run_resumes_after_a_repair_has_left_out_replaced_samples(grown, lost):
+    grown.decide("cut", 1)
+    grown.build()
+    reader = Reader(grown.dataset, None)
+    with reader.loader:
+        reader.check(set())
+        remove(grown, lost)
+        grown.build()
+        assert list(grown.takes("part-00000").values()) == [2]
+        for _ in range(3):
+            reader.check(set())
+
+
+def test_a_stopped_growth_whose_video_is_deleted_leaves_no_tar(grown, monkeypatch):
+    grown.put(4, 4)
+    with monkeypatch.context() as patch:
+        patch.setattr("faceloom.curation._writing.write_signatures", Mock(side_effect=Stopped))
+        with pytest.raises(Stopped):
+            grown.build()
+    assert 4 in grown.stored()
+    (grown.footage / "4.mp4").unlink()
+    grown.build()
+    assert (grown.stored(), grown.run("verify")[0]) == ({0, 1, 2}, 0)
+
+
+def test_a_run_on_latents_resumes_after_such_a_repair_without_encoding(grown):
+    grown.decide("cut", 1)
+    grown.build()
+    add_latents(grown.dataset)
+    name = "latents/video_moments.safetensors"
+    with faceloom.open(grown.dataset).loader([name], 3) as loader:
+        next(loader)
+        state, due = loader.state(), next(loader)[name].tolist()
+    remove(grown, TAR)
+    grown.build()
+    with faceloom.open(grown.dataset).loader([name], 3, state=state) as loader:
+        assert (next(loader)[name].tolist() == due, grown.run("verify")[0]) == (True, 0)

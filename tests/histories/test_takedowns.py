@@ -14,6 +14,7 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.curation.manifest.clips import Clip, open_manifest, record_batches, write_batches
 from faceloom.evaluation._held_out.inputs import write_inputs
 from faceloom.shards._format.receipts import read_receipts, write_receipt
+from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
 from tests.histories.studio import Studio, film, takes_below
 
 
@@ -347,3 +348,13 @@ def test_copied_receipts_let_other_footage_and_another_licence_in(built, other):
     other.build()
 
     assert other.stored() == {2, 3, 6, 7}
+
+
+def test_the_record_that_a_finished_growth_has_left_does_not_undo_a_takedown(built):
+    built.put("c", 4)
+    built.build()
+    DatasetRecord.load(built.dataset).model_copy(update={"complete": False}).save(built.dataset, NEXT_RECORD_NAME)
+    take_down(built, "--source", "a.mp4")
+    record = DatasetRecord.load(built.dataset)
+    built.build()
+    assert DatasetRecord.load(built.dataset) == record

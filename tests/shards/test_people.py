@@ -25,7 +25,7 @@ VLOG = video("vlog", Seen(face("ben", 1)), Seen(face("cleo"), 6, rule="yaw"), Se
 
 def found(root, *videos, reused=None, **settings):
     """The rows by source, second and lane, such as ``talk 6 0``."""
-    find_people(embedded_dataset(root, *videos, **settings), reused=reused)
+    find_people(embedded_dataset(root, *videos, **settings), reused=[reused] if reused else [])
     return rows_of(root)
 
 

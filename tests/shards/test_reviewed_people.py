@@ -31,7 +31,7 @@ IN_SHOW = [f"show {6 * view} 0" for view in range(7)]
 
 
 def reviewer(root, *videos, reused=None):
-    find_people(embedded_dataset(root, *videos), reused=reused)
+    find_people(embedded_dataset(root, *videos), reused=[reused] if reused else [])
     return Reviewer(root)
 
 

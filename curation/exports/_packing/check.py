@@ -8,7 +8,7 @@ from faceloom.curation.exports._record import RECORD, read_record
 from faceloom.curation.exports._storage import find_bytes, find_files, open_file
 from faceloom.curation.exports.rows import Fault, Row
 from faceloom.errors import UserError
-from faceloom.shards._format.clip_shards import read_clip_shards
+from faceloom.shards._format.clip_shards import ClipShard, read_clip_shards
 from faceloom.shards.dataset import SHARD_FOLDER
 
 
@@ -18,8 +18,7 @@ def check_shards(out: Path) -> Iterator[Row]:
     if find_bytes(out / RECORD) and not read_record(out).complete:
         raise UserError(f"{out} is unfinished; run the command that made it again")
     for shard in shards:
-        files = {shard.file: shard.sha256, shard.index: shard.index_sha256}
-        faulty = [name for name, sha256 in files.items() if _hash(out / name) != sha256]
+        faulty = find_faulty(out, shard)
         fix = "copy it again, or delete it and run the export's command again"
         for name in faulty:
             yield Row(name, faults=(Fault("is missing or damaged", "may stop or lose clips", fix),))
@@ -28,6 +27,12 @@ def check_shards(out: Path) -> Iterator[Row]:
     for tar in find_files(out / SHARD_FOLDER, "*.tar"):
         if (name := f"{SHARD_FOLDER}/{tar.name}") not in listed:
             yield Row(name, faults=(Fault("is not a shard of this export", "reads it too", "delete it"),))
+
+
+def find_faulty(out: Path, shard: ClipShard) -> list[str]:
+    """Its tar and its index, unless they are as they were written."""
+    files = {shard.file: shard.sha256, shard.index: shard.index_sha256}
+    return [name for name, sha256 in files.items() if _hash(out / name) != sha256]
 
 
 def _hash(path: Path) -> str | None:

@@ -9,6 +9,8 @@ from pathlib import Path
 import numpy as np
 
 from faceloom.curation.exports._packing.contents import Slot
+from faceloom.curation.exports._references.origins import replace_origins
+from faceloom.curation.exports._states import State
 from faceloom.curation.exports.targets import Part, Target
 from faceloom.shards._format.storage import make_folder, read_bytes, write_atomic
 from faceloom.shards._format.writer import Member
@@ -58,7 +60,11 @@ def write_loose(root: Path, target: Target, slot: Slot, sample: Sample) -> None:
     """The inverse. The person is that of ``slot``."""
     sample, archive = _label(sample, slot), root / target.file("landmarks", slot.clip_id)
     make_folder(archive.parent)
-    for name, path in _list_whole(root, target, slot.clip_id).items():
+    paths = _list_whole(root, target, slot.clip_id)
+    if slot.state == State.BEREFT:
+        del paths["reference.jpg"]
+        sample["meta.json"] = replace_origins(sample["meta.json"], {})
+    for name, path in paths.items():
         write_atomic(path, sample[name])
     write_atomic(archive, join_arrays(sample))
 

@@ -3,7 +3,7 @@
 import hashlib
 import tarfile
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
@@ -22,7 +22,7 @@ from faceloom.curation.exports._packing.samples import (
     write_loose,
 )
 from faceloom.curation.exports._s3 import remove_many
-from faceloom.curation.exports._states import State
+from faceloom.curation.exports._states import KEPT_ASIDE
 from faceloom.curation.exports._storage import find_bytes
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.errors import UserError
@@ -69,7 +69,7 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
             remove_files([index])  # just before the tar is replaced, so that an index is never that of another tar
 
         for slot in slots:
-            if slot.state == State.ASIDE and (sample := read_packed(slot)):
+            if slot.state in KEPT_ASIDE and (sample := read_packed(slot)):
                 write_loose(out / ASIDE, target, slot, sample)
         if (head := next(samples := gather(), None)) is None:
             remove_files([tar])
@@ -102,6 +102,20 @@ def open_shard(out: Path, shard: str) -> Iterator[tuple[Path, dict[str, list[Ent
     finally:
         if local is not tar:
             local.unlink(missing_ok=True)
+
+
+def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Path) -> None:
+    """Copy these ``clips``, each with its block, from their shards into ``folder``."""
+    shards = defaultdict(list)
+    for volume in {block // contents.VOLUME_PARTS for block in clips.values()}:
+        for slot in read_slots(out, volume) or ():
+            if slot.clip_id in clips:
+                shards[slot.shard].append(slot)
+    for shard, slots in shards.items():
+        with open_shard(out, shard) as (tar, entries):
+            for slot in slots:
+                with suppress(DamageError, KeyError):
+                    write_loose(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
 
 
 def find_video(out: Path, block: int, clip: str) -> bytes | None:

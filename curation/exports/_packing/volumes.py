@@ -13,7 +13,7 @@ import pyarrow as pa
 from faceloom.curation.exports._packing.contents import GONE, Slot, read_slots, write_slots
 from faceloom.curation.exports._packing.tars import open_shard
 from faceloom.curation.exports._record import ExportRecord
-from faceloom.curation.exports._states import State, read_state
+from faceloom.curation.exports._states import KEPT_ASIDE, State, read_state
 from faceloom.curation.exports.outcomes import _parse, _store_fragment, read_fragment, without_files
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format import people
@@ -100,7 +100,7 @@ def _list_wanted(dataset: Path, out: Path, record: ExportRecord, volume: Volume)
                 shape = row.get("frames") or record.frames, row["height"], row["width"]
                 person = persons.get(volume.twins.get(clip, row)["clip_id"], ("", ""))
                 yield Slot(clip, "", state, part, *shape, 0, row["caption"], *person)
-            elif state in (State.ASIDE, State.WAITING):
+            elif state in (*KEPT_ASIDE, State.WAITING):
                 yield Slot(clip, "", state, part)
 
 

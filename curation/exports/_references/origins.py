@@ -1,6 +1,7 @@
 """Where a clip's reference image and voice may come from, and the columns of ``outcomes/`` that say where they are from."""
 
 import hashlib
+import json
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -54,6 +55,13 @@ def cells(origins: Mapping[Kind, Origin]) -> dict[str, object]:
         for kind, each in origins.items()
         for name, value in zip(_TYPES, (each.sample, each.source, round(each.time_s, 6), each.place), strict=True)
     }
+
+
+def replace_origins(details: bytes, origins: Mapping[Kind, Origin]) -> bytes:
+    """A clip's JSON file with these ``origins`` alone. Raises ``ValueError`` if it is no JSON."""
+    names = {each.name for each in FIELDS}
+    known = {name: value for name, value in json.loads(details).items() if name not in names}
+    return json.dumps(known | cells(origins), ensure_ascii=False).encode()
 
 
 def has_origins(fragment: pa.Table) -> bool:

@@ -18,10 +18,19 @@ from faceloom.curation.exports._record import ExportRecord
 from faceloom.curation.exports._references.origins import KINDS, has_origins
 from faceloom.curation.exports._references.samples import Chosen
 from faceloom.curation.exports._silence import find_surplus
-from faceloom.curation.exports._states import WITH_FILES, Reason, State, is_refused, read_state
+from faceloom.curation.exports._states import (
+    KEPT_ASIDE,
+    UNCHOSEN,
+    WITH_FILES,
+    Reason,
+    State,
+    is_refused,
+    is_waiting,
+    read_state,
+)
 from faceloom.curation.exports._updating.left_out import SCHEMA, LeftOut
 from faceloom.curation.exports.outcomes import _STATE, _open_fragments, committed_parts, drivers_of
-from faceloom.curation.exports.targets import ASIDE
+from faceloom.curation.exports.targets import ASIDE, Part
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.columns import Sources
 from faceloom.shards._contents.table import SampleTable
@@ -41,15 +50,17 @@ _Row = dict[str, Any]
 
 
 class Action(Enum):
-    """The first two move a clip's files, and the others delete them."""
+    """A clip's source may be gone. So only ``FORGET`` may cost it its video, and only after a takedown."""
 
     SET_ASIDE = auto()
     RESTORE = auto()
+    MEND = auto()
+    """It is set aside until the run has cut it again, or has given it other references."""
     LEAVE_OUT = auto()
     CUT = auto()
-    CUT_FOR_REFERENCE = auto()
+    """These two are for a clip without a video."""
     FORGET = auto()
-    """The clip loses its row, too."""
+    """It loses its row."""
 
 
 @dataclass
@@ -65,7 +76,11 @@ class Changes:
     """Further parts, which were cut from blocks that the dataset no longer has. All their clips go."""
     actions: dict[int, dict[str, Action]] = field(default_factory=dict)
     erased: set[str] = field(default_factory=set)
-    """The clips that show something which the dataset no longer has."""
+    """The clips that the dataset no longer has."""
+    bereft: set[str] = field(default_factory=set)
+    """The clips that may have borrowed from these."""
+    mending: set[int] = field(default_factory=set)
+    """The parts in which a clip that is set aside waits for the run."""
     lacking: set[int] = field(default_factory=set)
     """The parts that need a clip to be cut."""
     refused: dict[int, set[str]] = field(default_factory=dict)
@@ -80,16 +95,30 @@ class Changes:
         """The parts that are whole after the actions."""
         return frozenset(self.parts) - self.lacking
 
+    def is_unchosen(self, clip: str) -> bool:
+        """Whether the export's condition or selection is known to pass this clip over."""
+        return self.chosen is not None and clip not in self.chosen
+
     def is_unwanted(self, clip: str) -> bool:
         """Whether the export is known not to need this clip."""
-        return clip in self.left_out or (self.chosen is not None and clip not in self.chosen)
+        return clip in self.left_out or self.is_unchosen(clip)
 
 
 def plan_changes(
-    dataset: Path, out: Path, record: ExportRecord, scope: Scope, chosen: Chosen = None, stale: Collection[int] = ()
+    dataset: Path,
+    out: Path,
+    record: ExportRecord,
+    scope: Scope,
+    chosen: Chosen = None,
+    stale: Collection[int] = (),
+    *,
+    looks: bool = False,
 ) -> Changes:
-    """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table."""
-    return _Planner(dataset, out, record, scope, chosen, stale).plan()
+    """Compare ``out``, which is to have this ``record``, with ``dataset``. Raises :class:`UserError` for a damaged table.
+
+    Unless this ``looks``, it trusts that exported clips have their files.
+    """
+    return _Planner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target._packed)
 
 
 class _Planner:
@@ -110,16 +139,16 @@ class _Planner:
         if record.silent_share is not None:
             self._limit_silence(record.silent_share)
 
-    def plan(self) -> Changes:
+    def plan(self, *, looks: bool) -> Changes:
         changes = Changes(self._scope, self._base, self._parts, self._wanted, self._left_out, self._stale)
         has_clips = cache(lambda: any("exported" in self._read(part)["outcome"].to_pylist() for part in self._parts))
         samples = [None] * len(self._parts) if self._scope == "run" else self._read_samples(self._parts)
         for part, stored in zip(self._parts, samples, strict=True):
-            self._plan_part(part, stored, changes, has_clips)
+            self._plan_part(part, stored, changes, has_clips, looks=looks)
         if self._parts and self._scope in ("review", "all"):
             outdated = find_outdated(self._dataset, self._out, self._target, self._record.caption, self._parts)
             changes.recaptioned.update(part for part, _ in outdated)
-            changes.recaptioned.update(part for part, own in changes.actions.items() if Action.RESTORE in own.values())
+        changes.recaptioned.update(part for part, own in changes.actions.items() if Action.RESTORE in own.values())
         return changes
 
     def _find_reasons(self) -> LeftOut:
@@ -150,7 +179,7 @@ class _Planner:
         states = {row["clip_id"]: state for row in rows if (state := read_state(row)) in WITH_FILES}
         pairs = [(old["clip_id"], new["clip_id"], new["part"]) for old, new in twins if old["clip_id"] in states]
         left_out, standing = {clip for part in parts for clip in self._left_out.of_part(part)}, {}
-        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] is State.ASIDE):
+        for old, new, part in sorted(pairs, key=lambda pair: states[pair[0]] in KEPT_ASIDE):
             is_wanted = new not in left_out and (self._wanted is None or new in self._wanted)
             if is_wanted and new not in states and old in left_out:
                 left_out ^= {old, new}
@@ -159,51 +188,67 @@ class _Planner:
         self._left_out = LeftOut(pa.concat_tables([others, pa.Table.from_pylist([*standing.values()], SCHEMA)]))
         yield from standing
 
-    def _plan_part(self, part: int, stored: pa.Table | None, changes: Changes, has_clips: Callable[[], bool]) -> None:
+    def _plan_part(
+        self, part: int, stored: pa.Table | None, changes: Changes, has_clips: Callable[[], bool], *, looks: bool
+    ) -> None:
         """``stored`` has the part's samples, unless they are settled."""
         fragment, left_out = self._read(part), self._left_out.of_part(part)
         ids = set(fragment["clip_id"].to_pylist())
         samples = ids if stored is None else set(stored["clip_id"].to_pylist())
         wanted = samples if self._chosen is None else (ids & self._twins).union(self._chosen[part])
-        gone, bereft = ids - samples, set(self._find_bereft(stored, fragment, ids - samples))
-        forgotten, borrowing = gone | (ids - wanted), set(self._find_borrowers(fragment, left_out))
+        gone, unchosen = ids - samples, ids - wanted
+        bereft, borrowing = (
+            set(self._find_bereft(stored, fragment, gone)),
+            set(self._find_borrowers(fragment, left_out)),
+        )
         # Most clips stay exported, and cost no Python row.
-        named = pa.array([*forgotten, *bereft, *borrowing, *left_out], pa.string())
+        named = pa.array(ids if looks else [*gone, *unchosen, *bereft, *borrowing, *left_out], pa.string())
         is_open = pc.or_(pc.is_in(fragment["clip_id"], named), pc.not_equal(fragment["outcome"], "exported"))
-        changes.settled += len(ids - forgotten)
+        changes.settled += len(ids - gone - unchosen)
         lends = self._is_untraced(fragment)
         for row in fragment.filter(is_open).to_pylist():
             clip, state = row["clip_id"], read_state(row)
-            if clip in forgotten:
+            reason = left_out.get(clip)
+            if clip in unchosen or (self._chosen is None and row["message"] == UNCHOSEN):
+                reason = Reason(State.UNWANTED, UNCHOSEN)
+            if clip in gone or (clip in unchosen and state not in WITH_FILES):
                 action: Action | None = Action.FORGET
-            elif clip in bereft or (clip in borrowing and clip not in left_out):
-                action = Action.LEAVE_OUT if clip in left_out else Action.CUT_FOR_REFERENCE
+            elif state not in WITH_FILES:
+                action = _choose_without_files(row, state, reason, lends=lends)
+            elif clip in bereft and state is not State.BEREFT:
+                changes.bereft.add(clip)
+                action = Action.SET_ASIDE if reason else Action.MEND
+            elif reason is None:
+                action = self._choose_for_wanted(row, state, borrows=clip in borrowing, looks=looks)
             else:
-                action = self._choose_action(row, state, left_out.get(clip), lends=lends)
+                is_due = state in KEPT_ASIDE or self._follows(clip, reason)
+                action = Action.SET_ASIDE if is_due and row["message"] != reason.message else None
             if action is not None:
                 changes.actions.setdefault(part, {})[clip] = action
-            elif state is State.FAILED and is_refused(row["stage"], row["error"], has_clips()):
+            elif row["error"] not in (None, State.UNFIT) and (
+                state in KEPT_ASIDE or is_refused(row["stage"], row["error"], has_clips())
+            ):
                 changes.refused.setdefault(part, set()).add(clip)
-            if action in (Action.CUT, Action.CUT_FOR_REFERENCE) or (action is None and state is State.WAITING):
+            if action in (Action.CUT, Action.MEND) or (action is None and is_waiting(row)):
                 changes.lacking.add(part)
                 changes.settled -= 1
-        changes.erased |= gone | bereft
+                if state in WITH_FILES:
+                    changes.mending.add(part)
+        changes.erased |= gone
         if wanted - ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
 
-    def _choose_action(self, row: _Row, state: State, reason: Reason | None, *, lends: bool) -> Action | None:
-        """For a clip that the dataset still has. One that ``lends`` its image even if it is unfit must record a drop."""
-        if reason is None:
-            if state is State.ASIDE:
-                return Action.RESTORE if self._is_whole(row) else Action.CUT
-            return Action.CUT if state in (State.DROPPED, State.UNWANTED, State.TWIN) else None
-        if state is State.EXPORTED and not self._follows(row["clip_id"], reason):
+    def _choose_for_wanted(self, row: _Row, state: State, *, borrows: bool, looks: bool) -> Action | None:
+        """For a clip with files. One that ``borrows`` has a reference which the export may no longer show."""
+        is_exported, is_mending = state is State.EXPORTED, is_waiting(row) or row["error"] is not None
+        if is_mending and self._scope in ("takedowns", "review"):  # these do not know all that is left out
             return None
-        if state is State.UNFIT and not (lends and reason.state is State.DROPPED):
-            return None
-        if state in WITH_FILES and reason.state is State.DROPPED:
-            return None if (state, row["message"]) == (State.ASIDE, reason.message) else Action.SET_ASIDE
-        return None if (state, row["message"]) == reason else Action.LEAVE_OUT
+        missing = self._list_missing(row) if looks or not is_exported else []
+        if "video" in missing:
+            return Action.CUT
+        if borrows or missing or state is State.BEREFT:
+            return None if is_mending else Action.MEND
+        return None if is_exported else Action.RESTORE
 
     def _follows(self, clip: str, reason: Reason | None) -> bool:
         """Whether the dataset leaves ``clip`` out for a reason within the scope."""
@@ -238,7 +283,7 @@ class _Planner:
             for row in rows:
                 if (reason := left_out.get(row["clip_id"])) and reason.state is State.DROPPED:
                     ever.add(row["source_key"])
-                    if read_state(row) not in (State.ASIDE, State.DROPPED):
+                    if read_state(row) is not State.DROPPED and row["message"] not in (reason.message, UNCHOSEN):
                         newly.add(row["source_key"])
             tainted = {State.EXPORTED: newly, State.ASIDE: ever}
             yield from (row["clip_id"] for row in rows if row["source_key"] in tainted.get(read_state(row), ()))
@@ -247,11 +292,11 @@ class _Planner:
         """Whether a reference image may be from any sample of its clip's source and part, and no column says which."""
         return "reference" in self._target.parts and not has_origins(fragment)
 
-    def _is_whole(self, row: _Row) -> bool:
-        """Whether a clip that is set aside has all files that the trainer needs. A kill may have left some unmoved."""
+    def _list_missing(self, row: _Row) -> list[Part]:
+        """The files that the trainer needs of a clip, and that are in neither place. A kill may have left some unmoved."""
         target = self._target
         if target._packed:  # it may still be in its tar, and packing finds out what is lost
-            return True
+            return []
         absent = {
             "driver_caption": True,
             "caption": not target.loader.beside,
@@ -259,8 +304,13 @@ class _Planner:
             "voice": row.get("voice_sample") is None,
         }
         parts = (part for column, part in target.columns.items() if column not in target.nullable)
-        names = (target.file(part, row["clip_id"]) for part in parts if not absent.get(part))
-        return all(name in self._aside or (self._out / name).is_file() for name in names)
+        names = {part: target.file(part, row["clip_id"]) for part in parts if not absent.get(part)}
+        there = self._exported if row["outcome"] == "exported" else self._aside
+        return [
+            part
+            for part, name in names.items()
+            if name not in there and name not in self._aside and not (self._out / name).is_file()
+        ]
 
     @cached_property
     def _unusable(self) -> set[str]:
@@ -284,6 +334,10 @@ class _Planner:
         return {name for _, name in list_files(self._out / ASIDE, self._target)}
 
     @cached_property
+    def _exported(self) -> set[str]:
+        return {name for _, name in list_files(self._out, self._target)}
+
+    @cached_property
     def _hidden(self) -> set[str]:
         clips = unwanted(self._sources.left_out).to_pylist()
         return {clip for clip in clips if self._follows(clip, self._left_out.get(clip))}
@@ -295,6 +349,15 @@ class _Planner:
 
     def _read_samples(self, parts: Iterable[int]) -> Iterator[pa.Table]:
         yield from ClipTable(self._dataset, parts).samples(["dataset"], self._taken_down)
+
+
+def _choose_without_files(row: _Row, state: State, reason: Reason | None, *, lends: bool) -> Action | None:
+    """A clip that ``lends`` its image even if it is unfit must record a drop."""
+    if reason is None:
+        return Action.CUT if state in (State.DROPPED, State.UNWANTED, State.TWIN) else None
+    if state is State.UNFIT and not (lends and reason.state is State.DROPPED):
+        return None
+    return None if (state, row["message"]) == reason else Action.LEAVE_OUT
 
 
 def _list_loans(fragment: pa.Table) -> Iterator[tuple[str, str]]:

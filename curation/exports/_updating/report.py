@@ -6,6 +6,7 @@ from pathlib import Path
 
 from faceloom.curation.exports._recipes import DATASET
 from faceloom.curation.exports._still_files import StillChanges
+from faceloom.curation.exports._updating.strays import UNKNOWN
 from faceloom.curation.exports.loaders import LTX2, NEMO, NEMO_TRIPLETS
 from faceloom.curation.exports.targets import Target
 from faceloom.host._plural import counted
@@ -26,6 +27,13 @@ class Followed:
     copies: list[Path] = field(default_factory=list)
     may_have_cache: bool = True
     stills: StillChanges = field(default_factory=StillChanges)
+    mending: int = 0
+    """Clips that are set aside until they have all their files again."""
+    unknown: int = 0
+    """Removed clips that went to :data:`UNKNOWN`."""
+    strays: int = 0
+    unexplained: list[str] = field(default_factory=list)
+    """These two are the results of :func:`remove_strays`."""
 
     def summary(self, cut: int = 0, removed: int = 0) -> str:
         """Such as "3 clips set aside, 1 brought back, 2 prompts changed"; empty if nothing has changed."""
@@ -41,6 +49,11 @@ class Followed:
 
     def notes(self, target: Target) -> Iterator[str]:
         """What is left for the user to do."""
+        if self.unknown:
+            yield (
+                f"note: the dataset no longer has {counted(self.unknown, 'clip')}; the files are in the export's "
+                f"{UNKNOWN}/ until you or the next takedown delete them"
+            )
         if self.edited:
             how = "copy it there" if target.together else "delete the file to get it"
             yield (

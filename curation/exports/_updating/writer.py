@@ -4,8 +4,9 @@ The record is marked as incomplete first, then rows change, then files follow th
 a kill finds the rows right, and finishes the rest. Only erased files go before their rows, which alone know of them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -20,10 +21,12 @@ from faceloom.curation.exports._packing.run import Packer
 from faceloom.curation.exports._recaptioning import follow_captions, undo_interrupted
 from faceloom.curation.exports._record import ExportRecord, read_record
 from faceloom.curation.exports._recut import keep_recut_texts
-from faceloom.curation.exports._states import LOST, WITH_FILES, Reason, State, read_state
+from faceloom.curation.exports._references.origins import FIELDS
+from faceloom.curation.exports._states import LOST, UNCHOSEN, WITH_FILES, Reason, State, read_state
 from faceloom.curation.exports._still_files import follow_stills, remove_taken_down
 from faceloom.curation.exports._updating.planner import Action, Changes
 from faceloom.curation.exports._updating.report import Followed
+from faceloom.curation.exports._updating.strays import UNKNOWN, forget_origins, keep_unknown, remove_strays
 from faceloom.curation.exports.outcomes import (
     _list_clips,
     _read_fragments,
@@ -37,33 +40,31 @@ from faceloom.curation.exports.outcomes import (
 from faceloom.curation.exports.targets import _write_lists
 from faceloom.runtime import logs
 from faceloom.runtime._runner import unwritable
+from faceloom.shards._format.receipts import read_receipts
 from faceloom.shards._format.replaced import Replaced
-from faceloom.shards._format.storage import file_names, remove_temporaries
+from faceloom.shards._format.storage import file_names, remove_folder, remove_temporaries
 from faceloom.storage.location import is_remote
 
-_WAITS = {
-    Action.CUT: Reason(State.WAITING, "is wanted again, and waits for the export to be run"),
-    Action.CUT_FOR_REFERENCE: Reason(State.WAITING, LOST),
-}
-_MOVES = Action.SET_ASIDE, Action.RESTORE
+_WAITS = Reason(State.WAITING, "is wanted again, and waits for the export to be run")
 _Row = dict[str, Any]
 
 
 def apply_changes(
-    dataset: Path, out: Path, record: ExportRecord, changes: Changes, *, relist: bool = False
+    dataset: Path, out: Path, record: ExportRecord, changes: Changes, *, relist: bool = False, looks: bool = False
 ) -> Followed:
     """Change ``out``, whose lease the caller holds, and give it the ``record``. It is incomplete if a clip must be cut.
 
-    With ``relist``, the trainer's lists are written even if nothing has changed. Raises :class:`UserError`.
+    With ``relist``, the trainer's lists are written even if nothing has changed. A takedown that ``looks`` compares all
+    files with the rows. Raises :class:`UserError`.
     """
     try:
-        return _Writer(dataset, out, record, changes).apply(relist)
+        return _Writer(dataset, out, record, changes, looks).apply(relist)
     except OSError as error:
         raise unwritable(out, error) from None
 
 
 class _Writer:
-    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes) -> None:
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: Changes, looks: bool) -> None:
         self._dataset, self._out, self._target, self._changes = dataset, out, record.target, changes
         # After a review, the record may still name the dataset as it was before it grew.
         is_whole = not changes.lacking and (
@@ -72,6 +73,12 @@ class _Writer:
         self._record = record.model_copy(update={"complete": record.complete and is_whole})
         self._before = self._stored = read_record(out)
         self._followed, self._has_changed = Followed(), False
+        self._looks = looks
+
+    @cached_property
+    def _erases(self) -> bool:
+        """Whether a takedown may be why the dataset lacks a clip. A repair or a restored backup destroys none."""
+        return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
 
     def apply(self, relist: bool) -> Followed:
         out, target, scope = self._out, self._target, self._changes.scope
@@ -87,7 +94,9 @@ class _Writer:
         if scope == "takedowns":
             self._erase_traces()
         self._change_clips()
-        if scope in ("review", "all") and self._changes.parts:
+        if self._looks:
+            self._compare_files()
+        if scope != "takedowns" and self._changes.parts:
             self._change_prompts()
         if scope != "run":  # a run writes these when it has cut all clips
             if target._packed:
@@ -134,26 +143,35 @@ class _Writer:
         self._followed.copies += _write_lists(self._out, self._target, self._record.lengths, clips, unchanged)
 
     def _discard_stale(self) -> None:
-        """No takedown would find these clips, so they cannot be set aside."""
-        out, target, parts = self._out, self._target, self._changes.stale
         self._begin()
-        rows = [row for _, fragment in _read_fragments(out, parts) for row in fragment.to_pylist()]
-        captions = {row["clip_id"]: row["caption"] for row in rows if read_state(row) in WITH_FILES}
-        if self._changes.scope == "takedowns":
-            remove_copies(out)
-        else:
-            self._followed.copies += keep_edited_texts(out, target, captions)
-        remove_files(out, target, captions.keys())
-        _remove_fragments(out, parts)
-        self._followed.removed += len(captions)
+        self._discard(self._changes.stale, lambda _: True)
+        if self._changes.scope == "takedowns" and self._erases:
+            remove_copies(self._out)
+        _remove_fragments(self._out, self._changes.stale)
+
+    def _discard(self, parts: Sequence[int], goes: Callable[[str], bool]) -> None:
+        """Take the files of clips away that are about to lose their rows."""
+        out, target = self._out, self._target
+        clips = {row["clip_id"]: part for part, row in self._list_with_files(parts) if goes(row["clip_id"])}
+        if clips and not self._erases:
+            keep_unknown(out, target, clips)
+            self._followed.unknown += len(clips)
+        remove_files(out, target, self._changes.erased.union(clips) if self._erases else clips.keys())
+        self._followed.removed += len(clips)
+
+    def _list_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
+        for part, fragment in _read_fragments(self._out, parts):
+            yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in WITH_FILES)
 
     def _erase_traces(self) -> None:
         """Delete what else may show or name something that was taken down."""
         out, before = self._out, self._before
         remove_taken_down(self._dataset, out, self._target, self._begin)
         forget_taken_down(self._dataset, out)
-        if self._changes.erased:
-            remove_copies(out)
+        if self._erases:
+            remove_folder(out / UNKNOWN)
+            if self._changes.erased or self._changes.bereft:
+                remove_copies(out)
         is_whole = before.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
         if not is_whole and not (is_remote(out) and 0 < before.takedowns == self._record.takedowns):
             follow_rows(out, self._target)  # nothing says whose the files without a row are
@@ -163,6 +181,17 @@ class _Writer:
             if log := logs.default_file(out, "export"):
                 for path in log.parent.glob(f"{log.name}*"):
                     path.unlink()
+
+    def _compare_files(self) -> None:
+        """A copy that was refreshed has the new rows, and still the old files."""
+        followed = self._followed
+        followed.strays, followed.unexplained = remove_strays(
+            self._dataset, self._changes.base, self._out, self._target
+        )
+        if followed.strays:
+            self._begin()
+            remove_copies(self._out)
+            remove_files(self._out, self._target, set())
 
     def _change_clips(self) -> None:
         out, target, changes = self._out, self._target, self._changes
@@ -174,20 +203,19 @@ class _Writer:
             self._followed.copies += keep_recut_texts(
                 Replaced(self._dataset, changes.base), out, target, changes.actions
             )
-        deleted = {
-            row["clip_id"]: row["caption"]
-            for part, fragment in _read_fragments(out, sorted(changes.actions))
-            for row in fragment.to_pylist()
-            if changes.actions[part].get(row["clip_id"]) not in (None, *_MOVES) and read_state(row) in WITH_FILES
-        }
-        if changes.scope == "takedowns":
-            self._followed.removed += len(changes.erased.intersection(deleted))
-        else:
-            self._followed.copies += keep_edited_texts(out, target, deleted)
-        if deleted or changes.erased:
-            remove_files(out, target, changes.erased)
+        parts = sorted(changes.actions)
+        if changes.scope != "takedowns":
+            rewritten = {
+                row["clip_id"]: row["caption"]
+                for part, row in self._list_with_files(parts)
+                if changes.actions[part].get(row["clip_id"]) in (Action.CUT, Action.MEND)
+            }
+            self._followed.copies += keep_edited_texts(out, target, rewritten)
+        if changes.erased:
+            self._discard(parts, changes.erased.__contains__)
+        forget_origins(out, target, changes.bereft)
         with changing(out, target):
-            for part, fragment in _read_fragments(out, sorted(changes.actions)):
+            for part, fragment in _read_fragments(out, parts):
                 _store_fragment(out, part, self._change_rows(part, fragment))
             follow_rows(out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased)
 
@@ -197,30 +225,36 @@ class _Writer:
         changed, drivers = pa.Table.from_pylist([*filter(None, rows)], fragment.schema), drivers_of(fragment)
         if drivers is None and self._changes.scope != "takedowns":
             return changed
-        erased = self._changes.erased
+        erased = self._changes.bereft
         return with_drivers(changed, {clip: path for clip, path in (drivers or {}).items() if clip not in erased})
 
     def _change_row(self, row: _Row, action: Action | None, left_out: Mapping[str, Reason]) -> _Row | None:
         if action is None:
             return row
-        if action is Action.RESTORE:
-            self._followed.brought_back += 1
-            return row | {"outcome": "exported", "stage": None, "message": None}
-        clip, was_exported = row["clip_id"], row["outcome"] == "exported"
-        if action is Action.SET_ASIDE:
-            self._followed.set_aside += was_exported
-            return row | {"outcome": "left out", "stage": State.ASIDE, "message": left_out[clip].message}
-        self._followed.removed += was_exported and action not in _WAITS and self._changes.scope != "takedowns"
         if action is Action.FORGET:
             return None
-        reason = _WAITS.get(action) or left_out[clip]
-        return without_files(row, reason.message) | {"stage": reason.state}
+        if action is Action.RESTORE:
+            self._followed.brought_back += 1
+            return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
+        clip = row["clip_id"]
+        if action in (Action.CUT, Action.LEAVE_OUT):
+            reason = _WAITS if action is Action.CUT else left_out[clip]
+            return without_files(row, reason.message) | {"stage": reason.state}
+        if clip in self._changes.bereft:
+            row = row | {each.name: None for each in FIELDS} | {"stage": State.BEREFT}
+        if action is Action.MEND:
+            self._followed.mending += 1
+            message = LOST
+        else:
+            self._followed.set_aside += row["outcome"] == "exported"
+            message = left_out[clip].message if clip in left_out and not self._changes.is_unchosen(clip) else UNCHOSEN
+        return row | {"outcome": "left out", "stage": row["stage"] or State.ASIDE, "error": None, "message": message}
 
     def _change_prompts(self) -> None:
         record, followed, paths = self._record, self._followed, (self._dataset, self._out)
         if parts := sorted(self._changes.recaptioned):
             followed.prompts, followed.edited = follow_captions(*paths, record, parts, self._begin)
-        if record._gets_stills:
+        if record._gets_stills and self._changes.scope != "run":
             followed.stills = follow_stills(*paths, self._target, self._begin)
             followed.prompts += followed.stills.prompts
             followed.edited += followed.stills.edited

@@ -1,8 +1,9 @@
 """Finds what was made from a dataset, and checks that it is still what the dataset has recorded."""
 
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.building._derivatives.runs import RUN_RECORD, find_use
@@ -15,10 +16,14 @@ from faceloom.shards._format.derivatives import (
     Kind,
     list_derivative_files,
     read_derivative,
+    register,
 )
 from faceloom.shards._format.storage import file_names, read_bytes, remove_files, resolve
 from faceloom.shards._splitting.earlier import HELD_OUT
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.storage.location import location
+
+_ORPHAN = "its dataset is gone, so no takedown can clean it; delete it"
 
 
 @dataclass(frozen=True)
@@ -36,11 +41,27 @@ class Made:
     @property
     def is_dataset(self) -> bool:
         """Whether it has a ledger and derivatives of its own."""
-        return self.entry.kind in ("repack", "second cut")
+        return self.entry.kind in ("repack", "second cut", "origin")
+
+    @property
+    def is_upstream(self) -> bool:
+        """Whether it is a build that the dataset has reused, or was made from one. ``--everywhere`` leaves these alone."""
+        return self.entry.kind == "origin" or self.entry.through is not None
+
+    def find_owner(self) -> Path | None:
+        """The dataset that this export follows, if ``origin`` is only a copy of that."""
+        if (way := self.entry.owner) is None:
+            return None
+        with suppress(UserError, OSError):
+            owner = resolve(location(way) if self.entry.relative is None else resolve(self.path) / way)
+            if owner != resolve(self.origin) and read_record(self.path)._is_of(DatasetRecord.load(owner)):
+                return owner
+        return None
 
 
 def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[Made]:
     """What the dataset ``root`` has recorded. A repack or second cut that has moved may be one of the ``named`` datasets."""
+    found = []
     for file in list_derivative_files(root):
         try:
             entry = read_derivative(file)
@@ -48,7 +69,24 @@ def find_made(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Itera
             yield Made(root, Derivative(kind="export", path=str(file)), file, str(error))
             continue
         # A second cut with the same settings has the id of ``root``, and so of its backups.
-        yield locate(root, record, entry, () if entry.dataset_id in (None, record._id) else named)
+        found.append(locate(root, record, entry, () if entry.dataset_id in (None, record._id) else named))
+    there = {made.entry.name for made in found if not made.problem}
+    for made in (each for each in found if each.entry.through not in there):
+        is_orphan = made.entry.through and not (made.is_dataset or made.problem)
+        yield replace(made, problem=_ORPHAN) if is_orphan else made
+
+
+def record_origin(root: Path, origin: Path) -> None:
+    """Tell the second cut ``root`` of ``origin``, and of what was made from that. The user may delete ``origin`` alone."""
+    record = DatasetRecord.load(origin)
+    register(root, own := Derivative.at(root, "origin", origin, record._id if record.complete else None))
+    for made in (*find_own_export(origin, record), *find_made(origin, record, ())):
+        entry = made.entry
+        # A run keeps its checkpoints in any case.
+        kind, place = ("evaluation", made.path / "validation") if entry.kind == "run" else (entry.kind, made.path)
+        if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
+            other = Derivative.at(root, kind, place, entry.dataset_id)
+            register(root, other.model_copy(update={"through": own.name, "owner": None}))
 
 
 def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequence[Path] = ()) -> Made:
@@ -58,11 +96,14 @@ def locate(root: Path, record: DatasetRecord, entry: Derivative, others: Sequenc
         for place in (*entry.list_places(root), *others):
             with suppress(FileNotFoundError, NotADirectoryError):
                 if _is_at(place, entry, root, record):
-                    is_ahead = entry.kind == "export" and bool(read_record(place)._find_stale(record))
+                    is_ahead = (
+                        entry.kind == "export" and not entry.through and bool(read_record(place)._find_stale(record))
+                    )
                     return Made(root, entry, place, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
         return Made(root, entry, place, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
-    remedy = f"name it if it has moved; to give it up, run: faceloom verify {root} --forget {DERIVATIVES_FOLDER}"
+    command = shlex.join(["faceloom", "verify", str(root), "--forget", DERIVATIVES_FOLDER])
+    remedy = f"name it if it has moved; to give it up, run: {command}"
     return Made(
         root,
         entry,
@@ -112,12 +153,14 @@ def forget_gone(root: Path) -> list[str]:
         if locate(root, record, entry).is_gone:
             gone[file] = entry.path
     remove_files(list(gone))
-    return list(gone.values())
+    return list(dict.fromkeys(gone.values()))
 
 
 def _is_at(place: Path, entry: Derivative, root: Path, record: DatasetRecord) -> bool:
+    if resolve(place) == resolve(root):  # a second cut has taken the place of its origin
+        return False
     if entry.kind == "export":
-        return read_record(place)._is_of(record)
+        return read_record(place)._is_of(record) or entry.through is not None
     if entry.kind == "evaluation":
         return bool(file_names(place))
     if entry.kind == "run":

@@ -6,12 +6,15 @@ from functools import cache
 from pathlib import Path
 
 from faceloom.building._derivatives.finding import Made, find_held_out, find_kind, find_made, find_own_export, locate
+from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.shards._format.derivatives import DERIVATIVES_FOLDER, Derivative, register
+from faceloom.shards._format.receipts import KeptOut, kept_out, read_receipts
 from faceloom.shards._format.storage import remove_files, resolve
 from faceloom.shards.dataset import DatasetRecord
 
 _AHEAD = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
+_OF_ORIGINAL = "it follows {}, which has not had all takedowns of its copy {}; name that dataset, too"
 
 
 class Reach:
@@ -39,8 +42,23 @@ class Reach:
 
     def has(self, made: Made) -> bool:
         """Whether the takedown cleans ``made``."""
-        is_searched = made.is_dataset or (made.origin in self.datasets and made.entry.kind != "evaluation")
+        if made.is_dataset:
+            return not made.problem and resolve(made.path) in map(resolve, self.datasets)
+        is_searched = made.origin in self.datasets and made.entry.kind != "evaluation"
         return not made.problem and is_searched and (self._everywhere or resolve(made.path) in self._places)
+
+    def spare_exports(self, digest: str) -> None:
+        """Leave out the unnamed exports that would lose more to a copy than the request with this ``digest``."""
+        for at, made in enumerate(self.made):
+            if self.has(made) and resolve(made.path) not in self._places and (owner := made.find_owner()):
+                earlier = KeptOut.of(each for each in read_receipts(made.origin) if each.request != digest)
+                if kept_out(owner).find_lacking(earlier.keys):
+                    self.made[at] = replace(made, problem=_OF_ORIGINAL.format(owner, made.origin))
+
+    def rank(self, made: Made) -> tuple[int, ...]:
+        """Of the copies of a dataset that know an export, the one with the lowest rank is the one that it follows."""
+        lags = read_record(made.path).dataset != self._load(made.origin).checksum
+        return made.is_ahead, made.find_owner() is not None, lags, len(read_receipts(made.origin))
 
     def remember(self) -> None:
         """Record the new places of what the user has named."""
@@ -55,9 +73,12 @@ class Reach:
         ]
         self.datasets += halves
         self._places.update(halves)
-        named, waiting, seen = list(self.datasets), list(self.datasets), set(map(resolve, self.datasets))
+        named, waiting, seen = list(self.datasets), list(self.datasets), set()
         while waiting:
-            root = waiting.pop(0)
+            waiting.remove(root := min(waiting, key=lambda each: each not in self.datasets))
+            if resolve(root) in seen:
+                continue
+            seen.add(resolve(root))
             own = list(find_own_export(root, self._load(root)))
             self._places.update(resolve(made.path) for made in own if root in self.datasets)
             for made in (*own, *find_made(root, self._load(root), named)):
@@ -67,11 +88,12 @@ class Reach:
                     continue
                 if resolve(made.path) not in made.entry.list_places(root):
                     moved = Derivative.at(root, made.entry.kind, made.path, made.entry.dataset_id)
-                    self._news.append((replace(made, entry=moved), made))
-                if resolve(made.path) not in seen:
-                    seen.add(resolve(made.path))
-                    waiting.append(made.path)
-                    self.datasets += [made.path] if self._everywhere else []
+                    self._news.append(
+                        (replace(made, entry=moved.model_copy(update={"through": made.entry.through})), made)
+                    )
+                waiting.append(made.path)
+                if self._everywhere and root in self.datasets and not made.is_upstream and not self.has(made):
+                    self.datasets.append(made.path)
 
     def _add_named(self, folder: Path, tried: Sequence[Made]) -> None:
         if not (found := [made for made in tried if not made.problem]):
@@ -79,7 +101,7 @@ class Reach:
             raise UserError(f"{folder}: {next(problems, 'name the dataset that it was made from, too')}")
         known = {made.origin for made in self.made if not made.problem and resolve(made.path) == resolve(folder)}
         if found[0].entry.kind == "export":  # it follows one dataset, though a backup has the same id
-            found = [] if known.intersection(self.datasets) else [min(found, key=lambda made: made.is_ahead)]
+            found = [] if known.intersection(self.datasets) else [min(found, key=self.rank)]
         for made in found:
             if made.origin not in known:
                 self.made.append(made)

@@ -1,11 +1,13 @@
 """A whole takedown: from the datasets, from what was made of them, and the verdict in the receipts."""
 
+import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from faceloom.building._derivatives.checking import find_foreign_tars
 from faceloom.building._derivatives.finding import Made
 from faceloom.building._derivatives.reach import Reach
 from faceloom.building._derivatives.runs import Use, find_use, list_showing
@@ -13,7 +15,8 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
+from faceloom.shards._format.places import fragments
+from faceloom.shards._format.receipts import COLUMNS, RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards._format.storage import remove_files, resolve
 from faceloom.shards._removing.takedown import Found, Request, find, take_down
 from faceloom.shards.dataset import DatasetRecord
@@ -32,6 +35,11 @@ class Takedown:
     def __init__(self, reach: Reach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
         self._reach, self._request = reach, request
         self._load = cache(DatasetRecord.load)  # only for the plan; the reach was found before any lease
+        if request:
+            reach.spare_exports(request.digest)
+        self._accepts = checked
+        self.unexplained: dict[Path, str] = {}
+        """After :meth:`carry_out`: the reached folders whose files do not agree with their rows, each with the remedy."""
         self.outputs = self._list_outputs()
         """What follows each dataset: the files of its build, and its other exports."""
         self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
@@ -58,6 +66,7 @@ class Takedown:
         """What keeps the takedown from being complete, as in the receipt."""
         counts = {
             "derivatives": len(self.left),
+            "unexplained": len(self.unexplained),
             "unsearched": sum(len(gap.sources) or 1 for each in self.findings.found for gap in each._gaps),
             "doubtful": len({doubt.track.name for each in self.findings.found for doubt in each.doubts}),
         }
@@ -90,13 +99,15 @@ class Takedown:
             raise UserError(f"cannot delete a validation video ({error}); fix that, then run this again") from None
         lines += [f"deleted {counted(len(self.videos), 'validation video')}"] if self.videos else []
         _remove_indexes()
+        self.unexplained = dict(self._find_unexplained())
         return dict(self._settle_receipts()) | receipts, lines
 
     def _list_outputs(self) -> list[Beside]:
         outputs = [Beside.of(root) for root in self._reach.datasets]
-        for made in sorted(filter(self._reach.has, self._reach.made), key=lambda made: made.is_ahead):
+        exports = (made for made in filter(self._reach.has, self._reach.made) if made.entry.kind == "export")
+        for made in sorted(exports, key=self._reach.rank):
             taken = (resolve(each.export) for each in outputs if each.export is not None)
-            if made.entry.kind == "export" and resolve(made.path) not in taken:
+            if resolve(made.path) not in taken:
                 outputs.append(Beside(made.origin, export=made.path))
         return outputs
 
@@ -104,14 +115,31 @@ class Takedown:
         outputs = (each for each in self.outputs if each.dataset in roots)
         return [line for each in outputs for line in each.clear(changed=self._found[each.dataset].changes)]
 
+    def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
+        for root in self._found:
+            if tars := find_foreign_tars(root):
+                yield root, f"{tars[0]} holds more than its rows; see: faceloom verify {shlex.quote(str(root))}"
+        for each in self.outputs:
+            if each.export and each.unexplained and not self._accepts:
+                files = (
+                    f"files of {counted(len(each.unexplained), 'clip')} without a row, such as {each.unexplained[0]}"
+                )
+                yield each.export, f"it has {files}; delete them, or look at them and add --checked"
+
     def _settle_receipts(self) -> Iterator[tuple[Path, str]]:
         left = self.count_left()
+        unreached = {resolve(made.path) for made in self.left}
+        origins = tuple(
+            sorted(
+                {str(made.path) for made in self._reach.made if made.is_upstream and resolve(made.path) in unreached}
+            )
+        )
         for root in self._found:
             for receipt in self._list_receipts(root):
                 update: dict[str, object] = {"checked": tuple(sorted(self._checked[root].union(receipt.checked)))}
                 # What is left of a wider request may not concern this receipt.
                 if receipt.request == self._request.digest or not left:
-                    update |= {"complete": not left, "left": left}
+                    update |= {"complete": not left, "left": left, "origins": origins}
                 if receipt.complete is not None and (settled := receipt.model_copy(update=update)) != receipt:
                     settled.write(root / RECEIPTS_FOLDER / receipt.name)
                     yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
@@ -164,9 +192,24 @@ class Takedown:
                 return False
             has_same = bool(self._request) and any(each.request == self._request.digest for each in receipts)
             is_new = any(each.changes for each in self.findings.found)
-            return (has_same and not is_new) or not kept_out(root).find_lacking(self.findings.keys)
+            has_had = (has_same and not is_new) or not kept_out(root).find_lacking(self.findings.keys)
+            return has_had or self._is_unconcerned(root)
         except UserError:
             return False
+
+    def _is_unconcerned(self, root: Path) -> bool:
+        """Whether ``root`` is an origin that lacks the requested sources. Only a search could tell that of a person."""
+        request = self._request
+        is_origin = any(
+            made.entry.kind == "origin" and resolve(made.path) == resolve(root) for made in self._reach.made
+        )
+        if not (is_origin and request.sources and request == Request(request.sources)):
+            return False
+        blocks = (rows for _, rows in fragments(root, COLUMNS))
+        # Without checksums, a source may be there under another name.
+        return all(
+            "file_checksum" in rows.column_names and not KeptOut(self.findings.keys).rows(rows).any() for rows in blocks
+        )
 
     def _had_samples(self, run: Made) -> bool:
         if any(run.entry.name in receipt.runs for receipt in self.findings.done):

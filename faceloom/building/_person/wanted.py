@@ -61,7 +61,7 @@ class Wanted:
 
     @classmethod
     def of(
-        cls, request: Request, config: CurationConfig, manifest: Path, reused: Path | None, *, downloads: bool
+        cls, request: Request, config: CurationConfig, manifest: Path, reused: Sequence[Path], *, downloads: bool
     ) -> "Wanted":
         """Look up what ``request`` names: in ``manifest``, among the people of its dataset or the ``reused`` one, or on disk.
 
@@ -135,7 +135,7 @@ def _check_everybody(request: Request, config: CurationConfig) -> None:
 
 
 def _sorted(
-    request: Request, manifest: Path, reused: Path | None
+    request: Request, manifest: Path, reused: Sequence[Path]
 ) -> tuple[list[str], list[str], list[str], list[Path]]:
     """The ids, the list's names, the reviewers' names and the paths among ``request.person``.
 
@@ -168,15 +168,15 @@ def _sorted(
     return ids, names, given, paths
 
 
-def _known_ids(dataset: Path, reused: Path | None) -> Iterator[str]:
-    for root in filter(None, (dataset, reused)):
+def _known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+    for root in (dataset, *reused):
         people = read_people(root)
         for view in (people, as_found(people)):  # an id that was merged away still finds its person
             yield from view["person"].unique().to_pylist()
 
 
-def _given_names(dataset: Path, reused: Path | None) -> Iterator[str]:
-    for root in filter(None, (dataset, reused)):
+def _given_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
+    for root in (dataset, *reused):
         named = (each.text for each in in_force(read_decisions(root)) if each.action == "name")
         yield from filter(None, (tidy_name(text or "") for text in named))
 

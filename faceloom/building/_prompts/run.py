@@ -41,22 +41,27 @@ _NONE = "none"
 
 class Prompts:
     """The prompts of ``request``. Options that it leaves out are those of earlier runs; a new build has the caption and
-    the trigger of the dataset that is ``reused``.
+    the trigger of the datasets that are ``reused``.
 
     A build that is not ``new`` and has no record was begun by a released version, and keeps its prompts until it gets one of
     the options. Everything here raises :class:`UserError`.
     """
 
-    def __init__(self, request: Request, reused: Path | None, *, new: bool) -> None:
+    def __init__(self, request: Request, reused: Sequence[Path], *, new: bool) -> None:
         self._request, self._root = request, request.dataset
         given = {name: _text(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None}
         # Options replace a lost record.
         before = read_prompts(self._root) if not given or has_file(self._root, PROMPTS_NAME) else None
         self._left_behind = None
-        if before is None and new and reused is not None and (theirs := read_prompts(reused)) is not None:
+        if before is None and new and (records := list(filter(None, map(read_prompts, reused)))):
             # Frames and a key go only to an address that the user has named for this build.
-            self._left_behind = None if "captioner" in given else theirs.captioner
-            given = {"caption": theirs.caption, "trigger": theirs.trigger} | given
+            self._left_behind = (
+                None if "captioner" in given else next(filter(None, (each.captioner for each in records)), None)
+            )
+            for name in (each for each in ("caption", "trigger") if each not in given):
+                given[name], *others = {getattr(each, name) for each in records}
+                if others:
+                    raise UserError(f"{request.origins} differ in their --{name}; give one for this build, or `none`")
         self._active = new or before is not None or bool(given)
         self._record = (before or PromptsRecord()).model_copy(update=given)
         name = self._record.captioner

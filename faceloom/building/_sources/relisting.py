@@ -4,6 +4,7 @@ Users also pass lists of only new rows. So a source remembers the list that had 
 them out. A file that shares no row with its last version is another list.
 """
 
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -75,11 +76,11 @@ class Relisting:
         yield from tell(relabelled, "the labels have changed, and the samples get the new ones")
         if labels and (taken_down := kept_out(self._request.dataset)):
             barred = [
-                taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"]}) for row in relabelled.to_pylist()
+                taken_down.has(labels[row["clip_id"]] | {"dataset": row["dataset"], "path": None})
+                for row in relabelled.to_pylist()
             ]
-            how = (
-                f"this person or licence was taken down; remove these clips too: faceloom takedown {self._request.out}"
-            )
+            command = shlex.join(["faceloom", "takedown", str(self._request.out)])
+            how = f"this person or licence was taken down; remove these clips too: {command} --person NAME, or --licence NAME"
             yield from tell(relabelled.filter(barred), how)
         for rows, what in (
             (

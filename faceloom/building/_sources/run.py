@@ -1,7 +1,7 @@
 """What a build does about renamed, changed, missing and failed sources, before it plans the curation."""
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from faceloom.building._footage import is_list
 from faceloom.building._request import Request
 from faceloom.building._sources.changes import find_changed
+from faceloom.building._sources.joining import join_sources
 from faceloom.building._sources.renaming import find_returned, recognise, write_renamed
 from faceloom.building._sources.tables import (
     NAMES,
@@ -23,6 +24,7 @@ from faceloom.building._sources.tables import (
     keep_rows,
     list_sources,
     look_up,
+    parse_sizes,
     read_judged,
     stamp_paths,
 )
@@ -36,7 +38,6 @@ from faceloom.curation.manifest.ingest import _printable
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards._format.changed_columns import with_columns
-from faceloom.shards._format.leases import writing
 from faceloom.shards._format.nulls import null_unless
 from faceloom.shards._format.receipts import KeptOut, Receipt, read_receipts
 from faceloom.shards._format.sources import PATHS, SCHEMA, SOURCES_NAME, read_sources, strip_audio
@@ -69,7 +70,7 @@ class Comparison:
             write_table(self.dataset / SOURCES_NAME, seen)
 
 
-def compare_sources(request: Request, path: Path, reused: Path | None, join: Callable[[], object]) -> Comparison:
+def compare_sources(request: Request, path: Path, reused: Sequence[Path], join: Callable[[], object]) -> Comparison:
     """Compare the manifest at ``path`` with the dataset, and give its sources their names from there or from ``reused``.
 
     Writes nothing to the output. ``join`` joins a running cluster. Raises :class:`UserError`.
@@ -77,8 +78,9 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     dataset, contents, receipts = request.dataset, Contents(join), read_receipts(request.dataset)
     revisions, stored = read_revisions(dataset), read_sources(dataset)
     judged = read_judged(dataset, revisions)
-    seen = stored if reused is None else _merge(stored, _list_taken_down(reused))
-    known = [] if reused is None else [(read_judged(reused, read_revisions(reused)), read_sources(reused))]
+    theirs = [read_judged(each, read_revisions(each)) for each in reused]
+    known = [join_sources(theirs, list(map(read_sources, reused)))] if reused else []
+    seen = _merge(stored, _list_taken_down(known[0][1])) if known else stored
     manifest, listed, lines = _rename(path, [*known, (_with_forgotten(request, judged), seen)], receipts, contents)
     was, last = look_up(judged, listed["source"]), look_up(seen, listed["source"])
     numbers = Numbers(revisions).of_sources(np.asarray(listed["source"]))
@@ -110,14 +112,12 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     lines += tell(listed.filter(unread), "the file cannot be read, so it may have changed unnoticed")
     lines += _tell_missing(request, missing)
     lines += _tell_unsearched(receipts, listed.filter(changed | (flags(was["failed"]) & bool(failed))))
-    for theirs, _ in known:
-        omitted = ~among(theirs["source"], listed["source"].filter(~is_missing)) & ~among(
-            theirs["source"], judged["source"]
-        )
-        omitted &= ~flags(theirs["failed"]) & flags(theirs["duplicate_of"].is_null())
-        lines += tell(
-            theirs.filter(omitted), f"not in this footage, so only {request.reuse} has its clips; keep that build"
-        )
+    for origin, own in zip(reused, theirs, strict=True):
+        omitted = ~among(own["source"], listed["source"].filter(~is_missing)) & ~among(own["source"], judged["source"])
+        omitted &= ~flags(own["failed"]) & flags(own["duplicate_of"].is_null())
+        # A video that has lost its name to the joining is not read to look for it.
+        omitted &= among(own["source"], known[0][0]["source"]) | ~among(parse_sizes(own["checksum"]), listed["size"])
+        lines += tell(own.filter(omitted), f"not in this footage, so only {origin} has its clips; keep that build")
     if request.retry_failed or failed:
         lines.append(f"trying {counted(len(failed), 'failed clip', grouped=True)} again")
     continues = not is_missing.all() and (_continues(listed, judged, missing) or _lists_more(request, listed, judged))
@@ -125,15 +125,25 @@ def compare_sources(request: Request, path: Path, reused: Path | None, join: Cal
     return Comparison(dataset, revision, continues, lines, tally, stored, seen, bool(flags(judged["older"]).any()))
 
 
-def name_missing(request: Request, *, stores: bool) -> list[str]:
-    """A note on the files that the dataset misses, for footage in which nothing could be listed."""
+def name_missing(request: Request) -> list[str]:
+    """A note on the files that the dataset misses, if nothing could be listed. Their disk may only be unmounted."""
     dataset = request.dataset
     judged, seen = read_judged(dataset, read_revisions(dataset)), read_sources(dataset)
-    missing = _find_missing(judged, seen, seen[:0])
-    if stores and len(missing) and len(seen):
-        with writing(dataset, "build", "build"):
-            write_table(dataset / SOURCES_NAME, _mark_missing(read_sources(dataset), missing))
-    return [*_tell_missing(request, missing)]
+    return [*_tell_missing(request, _find_missing(judged, seen, seen[:0]))]
+
+
+def rename_for_repair(request: Request, path: Path, join: Callable[[], object]) -> None:
+    """Give the sources of the manifest at ``path`` the names that they have in the damaged dataset."""
+    dataset, tables = request.dataset, []
+    with suppress(UserError):
+        tables.append(read_judged(dataset, read_revisions(dataset)))
+    with suppress(UserError):  # the sources of a lost fragment are recognised by their stamps
+        last = list_sources(open_manifest(request.manifest)).select([*NAMES, "source", "path"])
+        last = last.filter(~among(last["source"], tables[0]["source"])) if tables else last
+        tables.append(with_columns(last, checksum=pa.nulls(len(last), pa.string()), failed=np.zeros(len(last), bool)))
+    if tables:
+        known = pa.concat_tables(tables, promote_options="default"), read_sources(dataset)
+        _rename(path, [known], read_receipts(dataset), Contents(join))
 
 
 def _with_forgotten(request: Request, judged: pa.Table) -> pa.Table:
@@ -206,8 +216,7 @@ def _describe(listed: pa.Table, judged: pa.Table, last: pa.Table, is_settled: Fl
     return with_columns(last, source=listed["source"], missing=np.zeros(len(last), bool), **columns)
 
 
-def _list_taken_down(dataset: Path) -> pa.Table:
-    seen = read_sources(dataset)
+def _list_taken_down(seen: pa.Table) -> pa.Table:
     lost = seen.filter(seen["taken_down"].is_valid())
     return with_columns(lost, **{name: pa.nulls(len(lost), pa.string()) for name in PATHS})
 

@@ -1,5 +1,6 @@
 """Remembers ``--stills``, and refuses it where it cannot work."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -39,11 +40,12 @@ def refuse_stills(request: Request, config: CurationConfig) -> None:
             raise UserError(f"--stills needs {name}=true; {remedy}")
 
 
-def recall_stills(request: Request, reused: Path | None, *, is_begun: bool) -> Request:
-    """``request`` with the ``stills`` of its last run, or else of the ``reused`` dataset, unless it names some."""
+def recall_stills(request: Request, reused: Sequence[Path], *, is_begun: bool) -> Request:
+    """``request`` with the ``stills`` of its last run, or else of the ``reused`` datasets, unless it names some."""
     if is_begun and has_file(request.dataset, STILLS_NAME):
         last = count_wanted(read_stills(request.dataset))
         return replace(request, stills=last if request.stills is None else request.stills)
-    if request.stills is None and reused is not None and has_file(reused, STILLS_NAME):
-        return replace(request, stills=count_wanted(read_stills(reused)) or None)
+    if request.stills is None:
+        counts = (count_wanted(read_stills(each)) for each in reused if has_file(each, STILLS_NAME))
+        return replace(request, stills=max(counts, default=0) or None)
     return replace(request, stills=request.stills or None)  # there is nothing to take back

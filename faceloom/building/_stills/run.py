@@ -106,8 +106,8 @@ class _Update:
         current, files = read_replaced(dataset).without(self._cast.people), file_names(dataset / STILLS_FOLDER)
         self._rows = [
             row
-            for row in (self._follow_sources(current) if self._wanted else ())
-            if (row["file"] in files if row["file"] else not (retries and row["outcome"] == "failed"))
+            for row in self._follow_sources(current)  # pictures outlast --stills 0, because their footage may not
+            if (row["file"] in files if row["file"] else self._wanted and not (retries and row["outcome"] == "failed"))
         ]
         for row in self._rows:
             if row["file"] and row["rule"] and row["still_id"] not in self._cast.approved:

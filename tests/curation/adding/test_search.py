@@ -70,7 +70,7 @@ def test_samples_come_best_first_and_a_kept_phrase_follows_growth(root, samples,
     write(root, samples, 3)
     with pytest.raises(UserError, match=r"lacks the samples .* `faceloom add DATASET search`"):
         talks.search("a hat")
-    assert extend_vectors(root, None, CurationConfig(), QUIET, None) == []
+    assert extend_vectors(root, [], CurationConfig(), QUIET, None) == []
     expected = expect_scores(siglip[1], "a hat")
     best = sorted(IDS, key=expected.get, reverse=True)
     found = talks.search(" A  Hat", columns=["clip_id", "search_hat"]).to_pydict()
@@ -125,7 +125,7 @@ def test_extending_and_searching_ask_for_no_old_block(root, samples, add, s3):
     talks = add(remote := location(s3.put_folder(root, "set")), "hat=a hat")
     s3.put_folder(write(root, samples, 3), "set")
     before = s3.count("part-00001")  # the ledger's first block gives the names of its columns
-    assert extend_vectors(remote, None, CurationConfig(), QUIET, None) == []
+    assert extend_vectors(remote, [], CurationConfig(), QUIET, None) == []
     assert talks.search(like=IDS[5], limit=1)["clip_id"].to_pylist() == [IDS[5]]
     assert s3.count("part-00001") == before, [line for line in s3.lines if "part-00001" in line][before:]
 

@@ -24,7 +24,10 @@ TIMES = np.arange(0, 4600, 40)
 
 def export(dataset, out, earlier=(), frames=5, track=(16000, 1)):
     """As a build does, in this process. Returns whether the clip was copied, and the files of clips."""
-    plan, checksums = prepare(dataset, out, "musubi", frames, CAPTION), Checksums.of(dataset, *earlier)
+    plan, checksums = (
+        prepare(dataset, out, "musubi", frames, CAPTION),
+        Checksums.of(dataset, dict([earlier] if earlier else [])),
+    )
     target = replace(plan.target, track=track)
     cutter = cutting.ClipCutter(str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier)
     ((part, (clip,)),) = plan.blocks_left()

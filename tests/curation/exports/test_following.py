@@ -354,7 +354,7 @@ def test_an_edited_configuration_stays_and_a_moved_one_gets_its_new_paths(tmp_pa
     assert (released / "relocate.py").exists()
 
 
-def test_a_takedown_deletes_a_dropped_clip_that_has_its_reference_from_there(tmp_path, footage, cut):
+def test_a_takedown_deletes_the_reference_of_a_dropped_clip(tmp_path, footage, cut):
     own, lender = Sample("a"), Sample("b")
     dataset, out = dataset_of(tmp_path, footage, [own], [lender]), tmp_path / "out"
     assert export(dataset)[0][own.id]["reference_sample"] == lender.id
@@ -362,7 +362,7 @@ def test_a_takedown_deletes_a_dropped_clip_that_has_its_reference_from_there(tmp
     update_export(dataset, out)
     take([dataset], Request(sources=("b",)))
     follow_takedowns(dataset, out)
-    assert not list(out.glob("dropped/*/*"))
+    assert {each.name for each in out.glob("dropped/*/*")} == {f"{own.id}.{end}" for end in ("mp4", "json", "wav")}
     assert lender.id not in texts(out)
 
 
@@ -373,7 +373,7 @@ def test_a_clip_that_needs_another_reference_is_cut_alone_and_its_edits_are_kept
     (out / f"clips/{own.id}.json").write_text('{"caption": "mine"}')
     lender.chosen = False
     test_references.write_people(dataset, [own, lender, other])
-    assert update_export(dataset, out)[0] == "1 clip cut, 1 removed"
+    assert update_export(dataset, out)[0] == "1 clip set aside, 1 cut"
     assert (cut, (out / f"{own.id}.json.edited-1").read_text()) == (["Ray", own.id], '{"caption": "mine"}')
 
 
@@ -423,7 +423,7 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     assert follow_beside(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
     write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
-    (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, dataset, out))).run({})
+    (runner := InProcess(plan, lambda _: None, Checksums.of(dataset, {dataset: out}))).run({})
     assert runner._copied == 3
 
 
@@ -494,16 +494,16 @@ def test_an_edited_configuration_outlasts_takedowns_and_is_copied_when_it_must_c
         assert [path.name for path in out.glob("dataset.toml*") if path.read_text() == mine] == [name]
 
 
-def test_a_refusal_changes_nothing_and_a_drop_is_no_reason_for_one(tmp_path, footage):
+def test_a_condition_follows_captions_and_drops(tmp_path, footage):
     a, b, c = samples = [Sample(name) for name in "abc"]
     dataset, out = dataset_of(tmp_path, footage, samples, with_people=False), tmp_path / "out"
     where = "left_out IS NULL AND caption IS NULL"
     export(dataset, "musubi", where=where)
-    before, captioned = tree(out), decide(dataset, "caption", b.id, text="new")
+    captioned = decide(dataset, "caption", b.id, text="new")
     decide(dataset, "drop", a.id)
-    with pytest.raises(UserError, match="selects other clips"):
-        export(dataset, "musubi", where=where)
-    assert tree(out) == before
+    export(dataset, "musubi", where=where)
+    follow_takedowns(dataset, out)  # it does not know the condition
+    assert set(prompts(out)) == {c.id}
     undo(dataset, captioned)
     export(dataset, "musubi", where=where)
     assert set(prompts(out)) == {b.id, c.id}

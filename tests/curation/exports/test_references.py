@@ -341,7 +341,8 @@ def test_a_takedown_reaches_the_clips_that_borrow_from_it(tmp_path, footage, tra
         (cache / f"{own.id}.pt").touch()
     take([dataset], Request(sources=("b",)))
     assert follow_takedowns(dataset, out) == 3
-    files = {path.stem for path in out.rglob("*.*") if len(path.stem) == 16}
+    files = {path.stem for path in out.rglob("*.*") if len(path.stem) == 16 and "dropped" not in path.parts}
+    assert not [each for pattern in ("*.png", "*.pt", "voice/*") for each in (out / "dropped").rglob(pattern)]
     assert files == {each.id for each in bob}
     assert gone.id not in texts(out)
     assert next(read_outcomes(out, 1))["message"].to_pylist() == [LOST, LOST, None, None]
@@ -396,7 +397,7 @@ def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, 
         dataset, out = dataset_of(tmp_path / name, footage, [own, other]), tmp_path / name / "out"
         write_analysis(dataset, 0, [], b"")
         plan = prepare(dataset, out, "folder", 9, CAPTION)
-        runner = InProcess(plan, lambda _: None, Checksums.of(dataset, *earlier))
+        runner = InProcess(plan, lambda _: None, Checksums.of(dataset, dict([earlier] if earlier else [])))
         runner.run({})
         assert (runner._copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
         earlier = dataset, out
@@ -465,3 +466,21 @@ def test_check_finds_the_faults_of_references(tmp_path):
     for number, (words, fault) in enumerate(zip(cases, told(tmp_path, "musubi:h3"), strict=True), 2):
         assert fault.startswith(f"row {number}, ")
         assert words in fault
+
+
+def test_a_clip_without_footage_gets_another_voice_or_waits_for_its_own(tmp_path, footage):
+    own, *lenders = samples = [Sample(name) for name in "abc"]
+    dataset, out = dataset_of(tmp_path, footage, samples), tmp_path / "out"
+
+    def update():
+        write_people(dataset, samples)
+        row = export(dataset, "ltx2", voice_references=True)[0][own.id]
+        return row["voice_sample"] if row["outcome"] == "exported" else None
+
+    lent, video = update(), (out / f"videos/{own.id}.mp4").read_bytes()
+    second, first = sorted(lenders, key=lambda each: each.id == lent)
+    (tmp_path / "footage/a.mp4").unlink()
+    for lender, chosen, voice in ((first, False, second.id), (second, False, None), (second, True, second.id)):
+        lender.chosen = chosen
+        assert update() == voice
+    assert (out / f"videos/{own.id}.mp4").read_bytes() == video

@@ -55,7 +55,7 @@ def test_an_earlier_export_loses_the_clips_that_she_drives(tmp_path, released):
         pq.write_table(pq.read_table(path).replace_schema_metadata(), path)
     take([dataset])
     assert not prepare(dataset, out, PAIRED, 5, CAPTION, pairs=pairs).done
-    assert not list(out.rglob("*.mp4"))
+    assert [each.parent for each in out.rglob("*.mp4")] == [out / "dropped/target"]  # the other person's own
     assert not (out / "triplets.jsonl").read_text().strip()
 
 

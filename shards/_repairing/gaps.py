@@ -1,0 +1,61 @@
+"""A repair leaves out replaced samples. They become gaps, as after a takedown, so that readers and layers go on."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import numpy as np
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards._format.replacing import NEXT_FOLDER
+from faceloom.shards._format.stored_layer import StoredLayer, read_fragment
+from faceloom.shards._removing.parts import _describe
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten, _Takedown, index_path
+from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.layers import LayerRecord
+
+
+def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten | None:
+    """How the prepared tar ``new`` differs from the old one, if it is known only to lack some samples."""
+    part, old = new.part, record.shards[new.part]
+    now, was = read_index(index_path(root / NEXT_FOLDER, part)), list[str]()
+    try:
+        index = read_index(index_path(root, part))
+        # A corrected label changes meta.json.
+        same = [
+            {(each.member, each.crc32c) for each in own.entries if each.field != "meta.json"} for own in (now, index)
+        ]
+        was = list(index.keys) if same[0] <= same[1] else []
+    except DamageError:
+        with suppress(UserError, DamageError):
+            was = read_fragment(root, record, part).filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+    staying = set(now.keys)
+    if len(was) != old.samples or tuple(key for key in was if key in staying) != now.keys or len(was) == len(staying):
+        return None
+    rows = {_Takedown.hash_id(key): row for row, key in enumerate(was) if key not in staying}
+    return _Rewritten(part=part, layer=old.layer, ledger=record.ledger[part], tars=(old, new), rows=rows)
+
+
+def prepare_layer(
+    root: Path, base: DatasetRecord, name: str, gaps: Sequence[_Rewritten]
+) -> tuple[LayerRecord, list[_Rewritten]] | None:
+    """Write the parts of a layer without the samples of the ``gaps``. None if it lacks a part, or is damaged."""
+    try:
+        layer, changes = LayerRecord.load(root, name, base, may_lag=True), []
+        shards, ledger = {each.part: each for each in layer.shards}, list(layer.ledger)
+        for each in gaps:
+            if (part := each.part) >= len(ledger):
+                return None
+            rows = read_fragment(root, layer, part)
+            stored = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
+            ids, run = rows["clip_id"].to_pylist(), (rows.schema.metadata or {}).get(b"run", b"").decode()
+            gone = {clip for clip in ids if _Takedown.hash_id(clip) in each.rows}
+            tar, ledger[part] = stored.write_part(
+                root / NEXT_FOLDER, part, np.flatnonzero([clip not in gone for clip in ids]), run
+            )
+            changes.append(_describe(stored, part, gone, None if tar == shards[part] else tar))
+            shards[part] = tar
+    except (UserError, DamageError):
+        return None
+    return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(ledger)}), changes
