@@ -86,6 +86,11 @@ class Earlier:
             others=tuple(map(cls.of, others)),
         )
 
+    @classmethod
+    def of_cuts(cls, cuts: Mapping[str, Sequence[Decision]]) -> "Earlier":
+        """For a run that makes these ``cuts``, and reuses no analysis."""
+        return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, cuts=cuts)
+
     def for_build(self, fingerprints: Mapping[str, str]) -> "Earlier":
         """As a new build with these ``fingerprints`` may use it."""
         alike = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())

@@ -1,6 +1,7 @@
 """Finds the clips that damaged blocks had, and judges whether a block that was made again has lost samples."""
 
-from collections.abc import Iterable, Sequence
+import json
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import compress, islice
 from pathlib import Path
@@ -18,7 +19,9 @@ from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.manifest._stamps import MISSING, read_stamps
 from faceloom.curation.manifest._unboxed import stays_out
 from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.shards._format.decisions import Decision, read_decisions
 from faceloom.shards._format.id_index import IdIndex
+from faceloom.shards._format.ledger_columns import TRIED_CUTS
 from faceloom.shards._format.receipts import kept_out
 from faceloom.shards._format.replaced import list_replaced
 from faceloom.shards._format.sources import Moves, hash_sources
@@ -38,6 +41,22 @@ class Block:
     """The least number of its samples that were not replaced."""
     replaced: frozenset[str]
     clips: list[Clip]
+
+    def list_cuts(self, root: Path) -> Iterator[tuple[str, list[Decision]]]:
+        """The reviewers' cuts that each clip was decided with, as far as the ledger remains. Ids have no revision."""
+        if (rows := self.remains.rows) is None or TRIED_CUTS not in rows.column_names:
+            return
+        tried = dict(zip(rows["clip_id"].to_pylist(), rows[TRIED_CUTS].to_pylist(), strict=True))
+        decisions = {each.id: each for each in read_decisions(root)}
+        for clip in self.clips:
+            cuts = [
+                cut.model_copy(update={"places": (place,)})
+                for cut in filter(None, map(decisions.get, json.loads(tried.get(clip.clip_id) or "{}")))
+                for place in cut.places
+                if (place.dataset, place.source) == (clip.dataset, clip.source_key)
+            ]
+            if cuts:
+                yield replace(clip, revision=None).clip_id, cuts
 
     def name_missing(self) -> set[str]:
         """The sources that are known to be lacking before any work is done."""

@@ -6,6 +6,7 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
+from faceloom.curation._pipeline.reuse import Earlier
 from faceloom.curation._repair.blocks import Block, find_blocks
 from faceloom.curation.config import CurationConfig, as_begun, recorded_config, with_measures
 from faceloom.curation.ledger import write_fragment, write_telemetry
@@ -98,7 +99,8 @@ class _Replayer(Runner):
     def __init__(
         self, plan: CurationPlan, sizes: PoolSizes, report: Callable[[Progress], None], blocks: Mapping[int, Block]
     ) -> None:
-        super().__init__(plan, sizes, report)
+        cuts = dict(chain.from_iterable(each.list_cuts(plan.out) for each in blocks.values()))
+        super().__init__(plan, sizes, report, Earlier.of_cuts(cuts) if cuts else None)
         self._root, self._damaged, self._plan = plan.out, blocks, replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:

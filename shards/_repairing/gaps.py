@@ -3,21 +3,24 @@
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import numpy as np
-import pyarrow.compute as pc
+import pyarrow as pa
 
 from faceloom.errors import UserError
+from faceloom.shards._format.ledger_reading import read_files
+from faceloom.shards._format.places import samples_in
 from faceloom.shards._format.replacing import NEXT_FOLDER
 from faceloom.shards._format.stored_layer import StoredLayer, read_fragment
 from faceloom.shards._removing.parts import _describe
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten, _Takedown, index_path
+from faceloom.shards.dataset import DatasetRecord, LayerFile, _Rewritten, _Takedown, index_path, ledger_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.layers import LayerRecord
 
 
 def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten | None:
-    """How the prepared tar ``new`` differs from the old one, if it is known only to lack some samples."""
+    """How the prepared tar ``new`` differs from the old one, if it is known only to lack samples or to have other labels."""
     part, old = new.part, record.shards[new.part]
     now, was = read_index(index_path(root / NEXT_FOLDER, part)), list[str]()
     try:
@@ -29,12 +32,18 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _Rewritten |
         was = list(index.keys) if same[0] <= same[1] else []
     except DamageError:
         with suppress(UserError, DamageError):
-            was = read_fragment(root, record, part).filter(pc.field("outcome") == "kept")["clip_id"].to_pylist()
+            (made,) = read_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
+            before = _list_windows(read_fragment(root, record, part))
+            was = [clip for clip, *_ in before] if set(_list_windows(made)) <= set(before) else []
     staying = set(now.keys)
-    if len(was) != old.samples or tuple(key for key in was if key in staying) != now.keys or len(was) == len(staying):
+    if len(was) != old.samples or tuple(key for key in was if key in staying) != now.keys:
         return None
     rows = {_Takedown.hash_id(key): row for row, key in enumerate(was) if key not in staying}
     return _Rewritten(part=part, layer=old.layer, ledger=record.ledger[part], tars=(old, new), rows=rows)
+
+
+def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
+    return list(zip(*samples_in(rows, 0).select(["clip_id", "t0_s", "t1_s"]).to_pydict().values(), strict=True))
 
 
 def prepare_layer(

@@ -470,6 +470,8 @@ class History(RuleBasedStateMachine):
         self.lose_former(each for each in self.model.videos if each.former.keys() & held.values())
         # A repair omits replaced samples, and the export may hold the neighbour of a cut as one.
         self.model.cut_before -= {take for key, take in held.items() if lacking or key != newest[take]}
+        if "ledger" in file and self.model.cut & {*held.values()}:  # only the fragment knew which cuts were made
+            self.stop_reading()
         if self.reader:
             self.reader.gaps |= {
                 take for key, take in held.items() if key != newest[take] or take not in self.model.list_labels()

@@ -181,6 +181,15 @@ def test_a_run_resumes_after_a_repair_has_left_out_replaced_samples(grown, lost)
             reader.check(set())
 
 
+def test_a_repair_makes_a_reviewers_cut_again_with_its_bytes(grown):
+    grown.decide("cut", 1)
+    grown.build()
+    data = (tar := max(grown.dataset.glob("shards/*.tar"))).read_bytes()
+    tar.unlink()
+    grown.build()
+    assert (tar.read_bytes() == data, max(grown.dataset.glob("shards/*.tar"))) == (True, tar)
+
+
 def test_a_stopped_growth_whose_video_is_deleted_leaves_no_tar(grown, monkeypatch):
     grown.put(4, 4)
     with monkeypatch.context() as patch:
