@@ -44,7 +44,7 @@ def _name_withheld(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
     """The rows that stay out for their person's name alone."""
     if not (taken_down.knows("person") or taken_down.knows("name")):
         return
-    withheld = {}
+    withheld: dict[str, None] = {}
     for _, rows in manifest._rows(None, ["dataset", "source_key", *_PERSONS]):
         for column in _PERSONS:
             names = pa.array(filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type)

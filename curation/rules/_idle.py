@@ -1,7 +1,6 @@
 """Names the settings that a user has changed in vain, because another setting turns their step off."""
 
 from collections.abc import Iterator
-from functools import reduce
 
 from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
@@ -20,9 +19,10 @@ def tell_idle(config: CurationConfig, usual: CurationConfig | None = None, *, bu
 
 def _is_given(config: CurationConfig, key: str) -> bool:
     *sections, name = key.split(".")
-    return name in getattr(
-        reduce(lambda tree, each: getattr(tree, each, None), sections, config), "model_fields_set", ()
-    )
+    tree: object = config
+    for section in sections:
+        tree = getattr(tree, section, None)
+    return name in getattr(tree, "model_fields_set", ())
 
 
 def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[bool, str | tuple[str, ...]]]:

@@ -83,7 +83,9 @@ def record_origin(root: Path, origin: Path) -> None:
     for made in (*find_own_export(origin, record), *find_made(origin, record, ())):
         entry = made.entry
         # A run keeps its checkpoints in any case.
-        kind, place = ("evaluation", made.path / "validation") if entry.kind == "run" else (entry.kind, made.path)
+        kind, place = entry.kind, made.path
+        if kind == "run":
+            kind, place = "evaluation", place / "validation"
         if made.problem in ("", _ORPHAN) and resolve(place) != resolve(root) and file_names(place):
             other = Derivative.at(root, kind, place, entry.dataset_id)
             register(root, other.model_copy(update={"through": own.name, "owner": None}))

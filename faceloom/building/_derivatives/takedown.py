@@ -205,7 +205,7 @@ class Takedown:
         )
         if not (is_origin and request.sources and request == Request(request.sources)):
             return False
-        blocks = (rows for _, rows in fragments(root, COLUMNS))
+        blocks = (rows for _, rows in fragments(root, [*COLUMNS]))
         # Without checksums, a source may be there under another name.
         return all(
             "file_checksum" in rows.column_names and not KeptOut(self.findings.keys).rows(rows).any() for rows in blocks

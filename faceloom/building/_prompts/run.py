@@ -58,10 +58,10 @@ class Prompts:
             self._left_behind = (
                 None if "captioner" in given else next(filter(None, (each.captioner for each in records)), None)
             )
-            for name in (each for each in ("caption", "trigger") if each not in given):
-                given[name], *others = {getattr(each, name) for each in records}
+            for option in (each for each in ("caption", "trigger") if each not in given):
+                given[option], *others = {getattr(each, option) for each in records}
                 if others:
-                    raise UserError(f"{request.origins} differ in their --{name}; give one for this build, or `none`")
+                    raise UserError(f"{request.origins} differ in their --{option}; give one for this build, or `none`")
         self._active = new or before is not None or bool(given)
         self._record = (before or PromptsRecord()).model_copy(update=given)
         name = self._record.captioner
