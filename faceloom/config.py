@@ -30,6 +30,7 @@ from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
 from faceloom.errors import UserError
+from faceloom.inputs._spelled import choose_readings
 from faceloom.inputs.settings_yaml import load_yaml
 
 
@@ -79,12 +80,13 @@ def load(
     if source is not None:
         path = resolve(source)
         label = str(path)
-        tree, chosen = _read_settings(path, model.part)
+        tree, chosen = (choose_readings(each, model) for each in _read_settings(path, model.part))
     for below in reversed(defaults):
         tree = _merged(copy.deepcopy(dict(below)), tree)
     for override in overrides:
         _apply(tree, override)
         _apply(chosen, override)
+    tree = choose_readings(tree, model) if overrides else tree
     try:
         loaded = model.model_validate(tree)
         _count_as_set(loaded, chosen)
@@ -302,7 +304,8 @@ _parse_yaml = lru_cache(maxsize=16)(load_yaml)
 
 def _read_yaml(path: Path) -> dict[str, Any]:
     try:
-        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path)))
+        is_users = path.parent != _packaged_folder()
+        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), _spelled=is_users))
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except yaml.YAMLError as error:
@@ -310,7 +313,7 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     if tree is None:
         return {}
     if not isinstance(tree, dict):
-        raise UserError(f"{path} must contain a mapping of sections, not {type(tree).__name__}")
+        raise UserError(f"{path} must contain a mapping of sections, not {type(choose_readings(tree)).__name__}")
     return tree
 
 
@@ -340,7 +343,7 @@ def _apply(tree: dict[str, Any], override: str) -> None:
             f"--set {override}: {parents[-1]!r} is a list; after it, give the name of an entry and then a key"
         )
     try:
-        node[leaf] = load_yaml(value, f"--set {override}")
+        node[leaf] = load_yaml(value, f"--set {override}", _spelled=True)
     except yaml.YAMLError:
         node[leaf] = value
 

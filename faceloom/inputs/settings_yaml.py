@@ -4,16 +4,18 @@ Of two equal keys, PyYAML takes the last. It reads ``0100`` as octal, and ``1:30
 """
 
 import codecs
+from datetime import date
 from typing import Any
 
 import yaml
 
 from faceloom.errors import UserError
+from faceloom.inputs._spelled import Spelled
 
 _MERGE = "tag:yaml.org,2002:merge"
 
 
-def load_yaml(text: str | bytes, name: str) -> Any:
+def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
     """The value of a YAML document; None if it is empty. A file is given as bytes: UTF-8, or UTF-16 with its mark.
 
     Raises ``yaml.YAMLError`` if it is not valid, and :class:`UserError` for other encodings, for a key that is written twice
@@ -22,7 +24,7 @@ def load_yaml(text: str | bytes, name: str) -> Any:
     try:
         if isinstance(text, bytes) and not text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             text.decode()
-        return _Loader(text).get_single_data()
+        return (_SpellingLoader if _spelled else _Loader)(text).get_single_data()
     except UnicodeDecodeError as error:
         line = error.object[: error.start].count(b"\n") + 1
         raise UserError(
@@ -67,3 +69,9 @@ def _number(loader: _Loader, node: yaml.ScalarNode) -> int | float:
 
 for _kind in ("int", "float"):
     _Loader.add_constructor(f"tag:yaml.org,2002:{_kind}", _number)
+
+
+class _SpellingLoader(_Loader):
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        value = super().construct_object(node, deep)
+        return Spelled(node.value, value) if isinstance(value, int | float | date) else value
