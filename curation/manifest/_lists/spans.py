@@ -63,6 +63,13 @@ class Spans:
             length = self._videos.header(row).duration_s
             compared |= bool(length)
             last = t1_s or t0_s
+            if self._videos.list_sections(row):
+                continue
+            if length and t0_s and last > length and abs(length - (last - t0_s)) < 1 and self._videos.has_id(row):
+                return (
+                    f"{layout.path.name}:{row.line} is as long as its whole file; if it is from yt-dlp --download-sections, "
+                    "put its .info.json beside it (--write-info-json), or keep each time with --column HEADING=label"
+                )
             if length and (t0_s >= length or (whole and last > length + 1)):
                 remedy = units if whole else "if the videos are cut already, keep each time with --column HEADING=label"
                 told = (

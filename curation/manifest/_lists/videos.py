@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 from faceloom.curation.manifest._finding.names import compose
 from faceloom.curation.manifest._lists.elsewhere import Elsewhere
 from faceloom.curation.manifest._lists.notation import TIMECODE
+from faceloom.curation.manifest._lists.sections import Section, read_section, shift_span
 from faceloom.curation.manifest.adapters.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import KEY
@@ -27,6 +28,7 @@ _YOUTUBE = re.compile(
 )
 _SECTION = re.compile(r"([\w-]{11})_(?:\d+|NA)_(\d+\.\d{3})_(\d+\.\d{3})", re.ASCII)
 """How TalkVid's script names a clip: YouTube id, number, start and end."""
+_DETAILS = ".info.json"
 _DEADLINE_S = 60.0
 _T = TypeVar("_T")
 
@@ -51,9 +53,16 @@ class Videos:
         self._packed: dict[Path, str] = {}
         self._header = lru_cache(1024)(_header_of)
         self._size = lru_cache(1024)(_size_of)
+        self._section = lru_cache(1024)(read_section)
 
     def clip(self, row: Row, t0_s: float, t1_s: float | None) -> tuple[Path, float, float | None]:
         """The file with this span of the row's video, as the row names it, and the span in it. Raises :class:`BadCell`."""
+        if sections := self.list_sections(row):
+            for file, section in sections.items():
+                if span := shift_span(section, t0_s, t1_s):
+                    return file, *span
+            have = ", ".join(f"{start:g} to {end:g} s" for start, end in sections.values())
+            raise row.bad(self._heading, f"was downloaded only from {have}; download this row's section, too")
         if path := self._whole(row):
             return path, t0_s, t1_s
         youtube = _youtube_id(row.text(self._heading))
@@ -67,6 +76,20 @@ class Videos:
         if key.startswith(youtube) and key in self._named:
             return self._named[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
+
+    def list_sections(self, row: Row) -> dict[Path, Section]:
+        """The files with the row's YouTube id, if all are sections of it. A row with a path has the file's own times."""
+        youtube = _youtube_id(row.text(self._heading))
+        files = self._named.get(youtube, []) if youtube else []
+        details = {
+            file: path for file in files if compose((path := file.with_suffix(_DETAILS)).name) in self._annotations
+        }
+        sections = {file: section for file, path in details.items() if (section := self._section(path))}
+        return sections if len(sections) == len(files) else {}
+
+    def has_id(self, row: Row) -> bool:
+        """Whether the row names its video by a YouTube id."""
+        return _youtube_id(row.text(self._heading)) is not None
 
     def name_absent(self, row: Row) -> Path | None:
         """The file that the row names, if that is missing. None for a YouTube id. Raises :class:`BadCell`."""
@@ -92,7 +115,7 @@ class Videos:
 
     def _local(self, row: Row) -> Path | None:
         try:
-            path = self._whole(row)
+            path = next(iter(self.list_sections(row)), None) or self._whole(row)
         except BadCell:
             return None
         return None if path is None or is_remote(found := location(self.locate(path))) else found
@@ -123,13 +146,17 @@ class Videos:
     @cached_property
     def _tree(self) -> Tree | None:
         try:
-            return read_tree(self._folder, annotation=lambda name: _youtube_id(name) == name)
+            return read_tree(self._folder, annotation=lambda name: _youtube_id(name) == name or name.endswith(_DETAILS))
         except UserError:  # a web server need not list its files
             return None
 
     @cached_property
     def _bare_ids(self) -> frozenset[str]:
         return frozenset(self._tree.annotations if self._tree else ())
+
+    @cached_property
+    def _annotations(self) -> frozenset[str]:
+        return frozenset(PurePosixPath(key).name for key in self._bare_ids)
 
     @cached_property
     def _named(self) -> dict[str, list[Path]]:
