@@ -148,7 +148,7 @@ class ShardCache:
         descriptor = os.open(part, os.O_RDWR | os.O_CREAT, 0o644)
         try:
             # Not by waiting for the lock: it is on the same file when that has its final name and is being read.
-            while not _locks.try_lock(descriptor):
+            while not self._try_lock(descriptor):
                 if not _is_file(descriptor, part):
                     return None
                 time.sleep(_LOOK_S)
@@ -167,6 +167,14 @@ class ShardCache:
             return self._open_copy(sha256)
         finally:
             os.close(descriptor)
+
+    def _try_lock(self, descriptor: int) -> bool:
+        try:
+            return _locks.try_lock(descriptor)
+        except OSError as error:
+            raise UserError(
+                f"the cache {self.folder} needs file locks ({error.strerror}); put data.cache or TMPDIR on a local disk"
+            ) from None
 
     def _download(self, url: str, sha256: str | None, descriptor: int) -> None:
         """Download ``url`` into the file of ``descriptor``, once more if its digest is not ``sha256``."""

@@ -1,9 +1,11 @@
 """Locks on open files and folders (``flock``). The kernel releases them when the process dies, however it dies.
 
-All functions raise ``OSError`` where there are no such locks: on some network file systems, and on Windows.
+The plain functions raise ``OSError`` where there are no such locks: on some network file systems, and on Windows.
 """
 
 import errno
+import secrets
+from pathlib import Path
 
 from faceloom.host._system import WINDOWS
 
@@ -11,6 +13,15 @@ from faceloom.host._system import WINDOWS
 def lock(descriptor: int, *, shared: bool = False) -> None:
     """Wait for the lock. Several may hold a ``shared`` one."""
     _flock(descriptor, "LOCK_SH" if shared else "LOCK_EX")
+
+
+def claim_draft(descriptor: int, file: Path) -> Path:
+    """Wait for the lock, and return the name under which to write ``file``. Without locks, each caller gets its own."""
+    try:
+        lock(descriptor)
+    except OSError:
+        return file.with_suffix(f".{secrets.token_hex(8)}.draft")
+    return file.with_suffix(".draft")
 
 
 def try_lock(descriptor: int) -> bool:

@@ -1,6 +1,7 @@
 """The file system behind the paths of an object store. It guards the methods that Faceloom uses, even ``exists``."""
 
 import math
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -16,6 +17,7 @@ from faceloom.storage.storage_errors import (
     _is_trouble,
     _lacks_code,
     _lacks_credentials,
+    _rejects_checksum,
     is_refused,
     is_transient,
 )
@@ -24,6 +26,7 @@ from faceloom.storage.transfers import _is_repeated, current
 _READS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
 _LISTINGS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
 _WRITES = frozenset({"pipe_file", "put_file", "cp_file", "rm_file", "rm", "mv", "touch"})
+_UPLOADS = frozenset({"pipe_file", "put_file", "touch"})
 _GUARDED = _READS | _LISTINGS | _WRITES
 _OWN_TRIES = 2
 """Of s3fs, in a run. Its fifth could start a minute after the lease was checked."""
@@ -34,6 +37,7 @@ _fenced: ContextVar[bool] = ContextVar("fenced", default=True)
 _hidden: ContextVar[list[Exception] | None] = ContextVar("hidden", default=None)
 _failures: ContextVar[list[Exception] | None] = ContextVar("failures", default=None)
 _last_downloads: dict[tuple[str, str], str] = {}
+_written: set[tuple[str, str]] = set()
 _reloading = threading.Lock()
 
 
@@ -66,6 +70,9 @@ class Guard:
         self._system, self.storage = system, storage
         for name in ("_ls", "_info"):
             setattr(system, name, partial(_note_hidden, system, name))
+        if "s3" in system.protocol and system._s3 is None and _is_other_store(system):
+            # Some versions of Ceph refuse the CRC that botocore adds to uploads, and R2 refuses it beside an MD5.
+            system.config_kwargs = {"request_checksum_calculation": "when_required", **system.config_kwargs}
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Guard, (self._system, self.storage)
@@ -83,6 +90,24 @@ class Guard:
         if name == "open" and (cache := getattr(result, "cache", None)) is not None:
             cache.fetcher = partial(request.make, cache.fetcher)
         return result
+
+
+def _is_other_store(system: Any) -> bool:
+    """Whether s3fs will talk to another store than Amazon's, and the user has not chosen its checksums."""
+    from botocore.exceptions import BotoCoreError
+    from botocore.session import Session
+
+    profile = {}
+    with suppress(BotoCoreError):  # the first request says what is wrong
+        profile = Session(profile=system.kwargs.get("profile")).get_scoped_config()
+    if "AWS_REQUEST_CHECKSUM_CALCULATION" in os.environ or "request_checksum_calculation" in profile:
+        return False
+    given = system.endpoint_url, system.client_kwargs.get("endpoint_url")
+    named = (
+        *map(os.environ.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")),
+        *map(profile.get, ("services", "endpoint_url")),
+    )
+    return ".amazonaws.com" not in next(filter(None, (*given, *named)), ".amazonaws.com")
 
 
 async def _note_hidden(system: Any, name: str, /, *given: Any, **options: Any) -> Any:
@@ -111,6 +136,10 @@ class Request:
             return once()
         verb = "reading" if self.name in _READS else "listing" if self.name in _LISTINGS else "writing"
         return current()._repeat(f"{verb} {self.key}", once, only_in_run=True)
+
+    def is_hopeless(self, error: Exception) -> bool:
+        """Whether the store rejects the checksum of a write, and has taken none from this process."""
+        return self.name in _UPLOADS and self._bucket not in _written and _rejects_checksum(error)
 
     def can_wait(self) -> bool:
         """Whether a run would wait for this storage."""
@@ -166,6 +195,8 @@ class Request:
                 if (failures := _failures.get()) is not None:
                     failures.append(error)
             raise
+        if self.name in _UPLOADS:
+            _written.add(self._bucket)
         if run:
             run.note_answer(self.storage)
             if self.name == "get_file":

@@ -23,10 +23,12 @@ def shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]) -> Pa
             is_linked = any(_link(other, own) for other in scratch.folder.parent.glob(f"*/{name}"))
             descriptor = os.open(own, os.O_RDONLY | os.O_CREAT, 0o600)
             if not is_linked:
-                _locks.try_lock(descriptor)
+                with suppress(OSError):  # without locks, others link only to a complete copy
+                    _locks.try_lock(descriptor)
         try:
             if is_linked:
-                _locks.lock(descriptor, shared=True)
+                with suppress(OSError):
+                    _locks.lock(descriptor, shared=True)
             else:
                 make(own)
                 own.chmod(0o400)

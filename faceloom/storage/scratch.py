@@ -2,7 +2,7 @@
 
 ``<root>/faceloom-<user id>/`` holds one folder per process and, beside it, a file that the process keeps locked (``flock``,
 which the kernel releases when the process dies). A process that creates a new folder removes all folders whose lock nobody
-holds.
+holds. Where there are no locks, a killed process leaves its folder behind.
 """
 
 import os
@@ -57,7 +57,12 @@ class Scratch:
             folder = self._of_user / f"{os.getpid()}-{secrets.token_hex(8)}"
             lock = _lock_of(folder)
             descriptor = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-            if _locks.try_lock(descriptor) and lock.exists():  # else another process has just removed it as a leftover
+            try:
+                is_own = _locks.try_lock(descriptor) and lock.exists()  # else it was just removed as a leftover
+            except OSError:
+                is_own = True
+                lock.unlink(missing_ok=True)  # or a node that can lock it would remove the folder
+            if is_own:
                 folder.mkdir(mode=0o700)
                 return descriptor, folder
             os.close(descriptor)
@@ -72,6 +77,8 @@ class Scratch:
                 if _locks.try_lock(descriptor):
                     shutil.rmtree(lock.with_suffix(""), ignore_errors=True)
                     lock.unlink(missing_ok=True)
+            except OSError:
+                continue
             finally:
                 os.close(descriptor)
 

@@ -12,10 +12,12 @@ _THROTTLED_CODES = frozenset(
     {"SlowDown", "Throttling", "ThrottlingException", "RequestThrottled", "RequestLimitExceeded"}
     | {"TooManyRequestsException"}
 )
+_CHECKSUM_CODES = frozenset({"XAmzContentSHA256Mismatch", "BadDigest"})
 # Codes that are transient although their status is not: a body that broke off has 400, a conflicting write has 409.
 _TRANSIENT_CODES = (
     _THROTTLED_CODES
-    | {"RequestTimeout", "IncompleteBody", "OperationAborted", "XAmzContentSHA256Mismatch", "BadDigest"}
+    | {"RequestTimeout", "IncompleteBody", "OperationAborted"}
+    | _CHECKSUM_CODES
     | {"InternalError", "ServiceUnavailable"}
 )
 _TRANSIENT_ERRNO = frozenset(
@@ -113,6 +115,10 @@ def _is_throttled(error: BaseException) -> bool:
     return any(_code(each) in _THROTTLED_CODES or _status(each) == 429 for each in _chain(error))
 
 
+def _rejects_checksum(error: BaseException) -> bool:
+    return any(_code(each) in _CHECKSUM_CODES for each in _chain(error))
+
+
 def _lacks_code(error: BaseException) -> bool:
     """Whether S3 has refused without a reason, as it does for HEAD."""
     return any(_code(each) in ("400", "403") for each in _chain(error))
@@ -149,6 +155,8 @@ def remedy(error: BaseException) -> str:
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; for Google Cloud, GOOGLE_APPLICATION_CREDENTIALS), "
             "or use the role of the machine"
         )
+    if _rejects_checksum(error):
+        return "the storage rejects the checksum of an upload; try AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
     if is_transient(error):
         return "the storage is unreachable or busy; check its address (for S3, AWS_ENDPOINT_URL) and try again"
     return "check that the bucket exists and that the URL is right"

@@ -83,6 +83,10 @@ class Attempts:
                     return transfer()
                 except Exception as error:
                     request = _find_request(error)
+                    if request and request.is_hopeless(error):
+                        if (failed := failed + 1) > 1:  # one upload may have been damaged on its way
+                            raise
+                        continue
                     can_wait = request is not None and request.can_wait()
                     if request and can_wait and request.is_outage(error):
                         in_outage += 1
@@ -270,6 +274,7 @@ def _as_os_error(error: Exception) -> Exception:
 
 class _Request(Protocol):
     def can_wait(self) -> bool: ...
+    def is_hopeless(self, error: Exception) -> bool: ...
     def is_outage(self, error: Exception) -> bool: ...
     def has_new_credentials(self) -> bool: ...
     def pause(self, what: str, error: Exception) -> None: ...

@@ -70,6 +70,7 @@ def download(url: str, folder: Path) -> Path:
     try:
         response = requests.get(url, stream=True, timeout=hub_waits() if of_hub else (FIRST_ANSWER_S, PAUSE_S))
     except requests.RequestException as error:
+        refuse_socks(error)
         remedy = f"; {HUB_REMEDY}" if of_hub else ""
         raise Unavailable(f"cannot be reached ({type(error).__name__}{remedy})") from None
     with response, target.open("wb") as file:
@@ -86,6 +87,18 @@ def download(url: str, folder: Path) -> Path:
         except requests.RequestException:
             raise Unavailable("broke off the download") from None
     return target
+
+
+def refuse_socks(error: Exception) -> None:
+    """Raise :class:`Unavailable` if a client has sent nothing because it cannot use a SOCKS proxy of the environment."""
+    names = sorted(
+        name for name, url in os.environ.items() if name.lower().endswith("_proxy") and url.lower().startswith("socks")
+    )
+    if names and isinstance(error, ImportError | ValueError):
+        raise Unavailable(
+            f"was not asked, because of the SOCKS proxy in {' and '.join(names)}; run `unset {' '.join(names)}`, or write "
+            "it as socks5://HOST:PORT and run `pip install socksio pysocks`"
+        ) from None
 
 
 def download_wheel(wheel: str, folder: Path) -> Path:

@@ -218,6 +218,7 @@ def _asking(failure: str, remedy: str = "check the network and try again") -> It
     try:
         yield
     except Exception as error:  # their classes depend on the client's version: requests, httpx, or its Rust extension
+        downloads.refuse_socks(error)
         downloads.raise_disk_error(str(error))
         if isinstance(error, PermissionError):
             raise

@@ -119,9 +119,9 @@ class Index:
     def _write(self, spread: Spread) -> None:
         self._file = find_folder() / self.key
         _remove_unused(self._file.parent)
-        lock, draft = self._file.with_suffix(".lock"), self._file.with_suffix(".draft")
+        lock = self._file.with_suffix(".lock")
         with lock.open("w") as held:
-            _locks.lock(held.fileno())
+            draft = _locks.claim_draft(held.fileno(), self._file)
             if not self._file.exists():
                 draft.unlink(missing_ok=True)  # of a process that failed
                 if not copy_index(find_folder, self.key, draft):
@@ -161,7 +161,7 @@ def remove_indexes() -> None:
         if not file.suffix:
             file.unlink(missing_ok=True)
         elif file.suffix == ".draft":
-            with file.with_suffix(".lock").open("w") as lock:
+            with file.with_suffix(".lock").open("w") as lock, suppress(OSError):
                 if _locks.try_lock(lock.fileno()):
                     file.unlink(missing_ok=True)
 

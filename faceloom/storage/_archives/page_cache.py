@@ -25,13 +25,13 @@ def read_video(index: Index, entry: Entry, first: int) -> Iterator[bytes]:
         return
     kept = find_folder() / f"{index.key}-{entry.start}"  # a takedown removes it with the indexes
     with kept.with_suffix(".lock").open("w") as lock:
-        _locks.lock(lock.fileno())
+        draft = _locks.claim_draft(lock.fileno(), kept)
         try:
             os.utime(kept)
             file = kept.open("rb")
         except FileNotFoundError:
             _make_room(kept.parent)
-            with (draft := kept.with_suffix(".draft")).open("wb") as copy:
+            with draft.open("wb") as copy:
                 copy.writelines(page.read_chunks(_PAGE_BYTES))
             file = draft.open("rb")
             draft.replace(kept)
