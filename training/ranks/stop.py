@@ -1,6 +1,8 @@
 """Stopping a run: a signal sets a flag, and all ranks act on it at the same step."""
 
+import os
 import signal
+import stat
 import threading
 from types import FrameType, TracebackType
 from typing import Any, ClassVar
@@ -13,7 +15,7 @@ _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
 class Stop:
-    """In its ``with`` block, SIGTERM and SIGINT only set a flag. A second SIGINT ends the process at once.
+    """In its ``with`` block, SIGTERM, SIGHUP and SIGINT only set a flag. A second SIGINT ends the process at once.
 
     Signals reach the ranks at different times, and some ranks not at all. No rank may therefore act on its own flag alone:
     call :meth:`agreed`, or add :meth:`tensor` to something that is reduced anyway. Schedulers and ``torchrun`` kill processes
@@ -42,7 +44,10 @@ class Stop:
 
     def __enter__(self) -> "Stop":
         if threading.current_thread() is threading.main_thread():
-            self._before = {number: signal.signal(number, self._ask) for number in _SIGNALS}
+            # Under `nohup`, a run goes on. But torchrun passes a hang-up on, and then kills the ranks.
+            goes_on = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN and "TORCHELASTIC_RUN_ID" not in os.environ
+            numbers = _SIGNALS if goes_on else (*_SIGNALS, signal.SIGHUP)
+            self._before = {number: signal.signal(number, self._ask) for number in numbers}
         return self
 
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
@@ -55,3 +60,12 @@ class Stop:
         if number == signal.SIGINT:
             # The kernel itself ends the process, which may be waiting for another rank by then.
             signal.signal(number, signal.SIG_DFL)
+        elif number == signal.SIGHUP:
+            _leave_terminal()
+
+
+def _leave_terminal() -> None:
+    """Printing to a closed terminal, or to a ``tee`` that has died with it, would end the run before it saves."""
+    for stream in (1, 2):
+        if not stat.S_ISREG(os.fstat(stream).st_mode):
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
