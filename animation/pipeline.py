@@ -17,8 +17,9 @@ from faceloom.animation.seams import Ties
 from faceloom.animation.windows import MOST_OVERLAP, Seams, Window, joined, window_drawings, windows
 from faceloom.curation._features.face_tokens import PatchTokens, siglip_pixels
 from faceloom.errors import UserError
+from faceloom.host._cpu_time import LARGE, warn_of_cpus
 from faceloom.host.device import Device, repeatable_inference, torch_device
-from faceloom.shards.schema import FACE_SIZE
+from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
 from faceloom.training.config import Layout
 from faceloom.training.diffusion.sampling import load_scheduler, sample
 from faceloom.training.encoding.decoding import whole_frames
@@ -207,6 +208,8 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             tokens = self._face_tokens(face).to(device, self.transformer.dtype)
         ties = Ties(seams, steps)
         done, total = 0, steps * len(plan)
+        if device.type == "cpu":
+            _warn_if_large(self.transformer, total * (2 if guidance > 1 else 1))
         with self.progress_bar(total=total) as bar:
 
             def make(window: Window) -> np.ndarray:
@@ -288,3 +291,11 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         ):
             if given is not None and (given.shape != shape or given.dtype != np.uint8):
                 raise UserError(f"{name} must be uint8 {list(shape)}, not {given.dtype} {list(given.shape)}")
+
+
+def _warn_if_large(transformer: Any, passes: int) -> None:
+    if transformer.num_parameters() >= LARGE:
+        sizes = transformer.config
+        tokens = LATENT_FRAMES * sizes.sample_height * sizes.sample_width / sizes.patch_size**2
+        width = sizes.num_attention_heads * sizes.attention_head_dim
+        warn_of_cpus("this animation", passes * sizes.num_layers * tokens * width * (24 * width + 4 * tokens))

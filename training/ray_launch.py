@@ -17,6 +17,7 @@ from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import file_system, is_remote
 from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.estimates._on_cpus import warn_if_large
 from faceloom.training.job import Job
 from faceloom.training.room import wait_for_room
 from faceloom.training.run import train
@@ -50,6 +51,8 @@ def launch(job: Job, address: str | None, workers: int | None) -> bool:
     for kind, there in (("GPU", gpus),) if gpus else (("CPU", int(resources.get("CPU", 0))),):
         if ranks > there:
             raise UserError(f"--workers is {ranks}, but the cluster has {there} {kind}s; lower --workers, or add nodes")
+    if not gpus:  # what the ranks print stays on their nodes
+        warn_if_large(job.config, cores=ranks)
     try:
         _run_to_the_end(job, ranks, "GPU" if gpus else "CPU")
         return True

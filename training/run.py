@@ -35,6 +35,7 @@ from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
+from faceloom.training.estimates._on_cpus import warn_if_large
 from faceloom.training.estimates.flops import Flops, count_flops, forward_flops, peak_flops
 from faceloom.training.job import Job
 from faceloom.training.metrics import CONTINUED, Metrics
@@ -71,6 +72,8 @@ def train(job: Job) -> bool:
         if world.device.type == "cpu" and job.config.model.init != "scratch" and (fault := gpu_fault()):
             raise UserError(f"{fault}; or, to train on CPUs anyway, set CUDA_VISIBLE_DEVICES=''")
         _check_batch(job.config, world.world)
+        if world.device.type == "cpu" and world.rank == 0:
+            warn_if_large(job.config)
         if job.rehearsal:
             job = _rehearsal.shortened(job, world.world)
             _on_first_rank(world, partial(_rehearsal.clear, job.out))

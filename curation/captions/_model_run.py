@@ -10,6 +10,7 @@ import ray
 
 from faceloom.curation.captions._captioning import Answer, Captioning, Work, answer_of
 from faceloom.curation.captions.sources import Sample, _find_model
+from faceloom.host._cpu_time import LARGE, warn_of_cpus
 from faceloom.runtime._gpus import gpu_actor
 from faceloom.runtime._runner import Runner
 from faceloom.runtime.failures import Failure
@@ -19,6 +20,9 @@ from faceloom.shards._format.leases import writing
 from faceloom.shards.dataset import DatasetRecord
 
 _REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}
+
+_PROMPT_TOKENS = 1400
+"""Four frames of 480×720, with a token for 32×32 px as in Qwen3-VL."""
 
 
 class _Captioner:
@@ -49,7 +53,7 @@ class ModelRunner(Runner[Sample, Answer]):
         self._samples = {file.part: file.samples for file in DatasetRecord.load_complete(root).shards}
         lease = writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
-        self._name, _ = _find_model(model)
+        self._name, self._folder = _find_model(model)
         self._prompt = prompt
         self._arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
@@ -69,6 +73,9 @@ class ModelRunner(Runner[Sample, Answer]):
 
     def _ask(self, work: Work) -> None:
         pool, self._work = _pool(), work
+        parameters = sum(file.stat().st_size for file in Path(self._folder).glob("*.safetensors")) / 2  # at 16 bits
+        if not pool.gpus and parameters >= LARGE:
+            warn_of_cpus(f"each caption by {self._name}", 2 * parameters * _PROMPT_TOKENS, pool.cpus)
         start = partial(_CaptionWorker.options(num_cpus=pool.cpus, num_gpus=pool.gpus).remote, *self._arguments)
         size = partial(pool_size, pool, worker="a caption worker", section="run")
         try:

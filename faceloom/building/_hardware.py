@@ -176,6 +176,17 @@ def memory_note(config: CurationConfig, hardware: Hardware) -> str | None:
     )
 
 
+def whisper_note(config: CurationConfig, hardware: Hardware) -> str | None:
+    """A note if transcripts are made on CPUs: how long that takes, and what is wrong with any GPU."""
+    from faceloom.building._forecast.work import _WHISPER_S, _whisper_of
+
+    if "transcript" not in config.measures or config.run.measure.gpus or config.run.face.gpus:
+        return None
+    model, fault = _whisper_of(config), _cuda_fault(hardware)
+    cost = f"Whisper runs on CPUs, for about {_WHISPER_S[model]:.1f} core hours per hour of clips" if model else None
+    return f"{cost or 'Whisper runs on CPUs'}, because {fault}" if fault else cost
+
+
 def _cuda_fault(hardware: Hardware) -> str | None:
     """Why torch cannot use this machine's GPUs. Those without a driver were found by torch, or are only described."""
     driver = hardware.gpus[0].driver if hardware.gpus else None

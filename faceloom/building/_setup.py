@@ -11,7 +11,7 @@ from rich.console import Console
 
 from faceloom.building._display import choice_lines
 from faceloom.building._footage import is_given_manifest, list_footage
-from faceloom.building._hardware import Hardware, memory_note
+from faceloom.building._hardware import Hardware, _cuda_fault, memory_note, whisper_note
 from faceloom.building._neighbours.run import Neighbours
 from faceloom.building._person.wanted import Wanted, with_export
 from faceloom.building._prompts.run import Prompts
@@ -198,7 +198,10 @@ class Setup:
         sizes = pool_sizes(config.run, resources, config)
         self.say(choice_lines(plan.config, hardware, sizes, begun=begun))
         notes = [*self._notes, *plan_notes(plan, config), memory_note(config, hardware), large_block(plan.config)]
-        notes.append(measures_on_cpus(config, resources))
+        notes += [
+            whisper_note(config, hardware),
+            None if _cuda_fault(hardware) else measures_on_cpus(config, resources),
+        ]
         self.say(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
 

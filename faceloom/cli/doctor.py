@@ -143,6 +143,8 @@ def _advice(found: Sequence[Gpu]) -> Iterator[str]:
     """What keeps the machine from being used fully, with the remedy."""
     if found and (fault := installation.cuda_fault(found[0].driver)):
         yield fault
+    if found and (fault := installation._conv3d_fault()):
+        yield fault
     if found and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
     if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _LEAST_SHARED:
@@ -181,7 +183,7 @@ def _model_states() -> Iterator[ModelState]:
 
 def _expectations(found: Sequence[Gpu]) -> dict[str, str]:
     """What will be fast or slow, by command."""
-    if found:
+    if found and not installation.cuda_fault(found[0].driver):
         from faceloom.animation.memory_plan import plan_memory
 
         free = found[0].free_mib

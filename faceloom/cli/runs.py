@@ -214,6 +214,12 @@ def _encode(
             hours = describe_hours(prepared.config, prepared.samples - prepared.samples_done, resources, workers)
             console.print(f"time: {hours}", highlight=False, soft_wrap=True)
             return None
+        if settings.codec.codec == "vae" and not prepared.config.run.gpus:
+            from faceloom.host._cpu_time import warn_of_cpus
+            from faceloom.training.estimates._encoding.hours import count_sample_flops
+
+            flops = count_sample_flops(prepared.config.codec) * (prepared.samples - prepared.samples_done)
+            warn_of_cpus("the VAE", flops, workers * prepared.config.run.cpus)
         log = log_file or logs.default_file(dataset, f"encode.{layer}")
         with logs.log_file(log, command="encode", layer=layer), progress_display(console, "encoding") as report:
             EncodeRunner(prepared, workers, report).run()

@@ -5,6 +5,7 @@ import socket
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
 from logging import getLogger
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -25,8 +26,11 @@ def torch_device(choice: Device, key: str) -> "torch.device":
     """
     import torch
 
-    if choice == "cpu" or torch.cuda.is_available():
-        return torch.device("cpu" if choice == "cpu" else "cuda")
+    if choice == "cpu":
+        return torch.device("cpu")
+    if torch.cuda.is_available():
+        _warn_of_build()
+        return torch.device("cuda")
     fault = gpu_fault()
     if choice == "cuda":
         raise GpuError(f"{key} is cuda, but torch sees no CUDA device; {fault or f'set {key} to auto or cpu'}")
@@ -38,6 +42,16 @@ def torch_device(choice: Device, key: str) -> "torch.device":
     if fault:
         getLogger("faceloom.device").warning("computing on the CPU: %s", fault)
     return torch.device("cpu")
+
+
+@cache
+def _warn_of_build() -> None:
+    """Torch calls a GPU available even if it has no kernels for it."""
+    from faceloom.host import installation, machine
+
+    if rows := machine._ask_smi("driver_version"):
+        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation._conv3d_fault())):
+            getLogger("faceloom.device").warning("%s", fault)
 
 
 def gpu_fault() -> str | None:

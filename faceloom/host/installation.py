@@ -4,18 +4,25 @@ Packages are looked up in their metadata, because importing torch alone takes se
 """
 
 import importlib
+import math
 import re
-from collections.abc import Iterator
+import warnings
+from collections.abc import Iterator, Sequence
 from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
 from packaging.requirements import Requirement
+from packaging.version import Version
 
+from faceloom.host import machine
 from faceloom.host.system_libraries import missing_library
 
 _LEAST_DRIVER = {11: 450, 12: 525, 13: 580}
 """The oldest driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
+_TESTED = {"torch": "2.14.1", "torchvision": "0.29.1"}
+_BUILDS = ("cu130", _LEAST_DRIVER[13], range(75, 130)), ("cu126", _LEAST_DRIVER[12], range(50, 100))
+"""Their builds for x86-64, with the oldest driver and the capabilities (``PYTORCH_RELEASES_CODE_CC`` in ``torch.cuda``)."""
 
 _LOADED = {"av": "av", "cv2": "opencv-python"}
 """Modules of other languages that all work on footage needs, which may lack a library of the system. They load quickly."""
@@ -52,18 +59,53 @@ def faults() -> Iterator[str]:
 
 
 def cuda_fault(driver: str | None) -> str | None:
-    """Why the installed torch cannot use a GPU with this version of the driver, with the remedy. None if it probably can."""
-    cuda = _cuda_of_torch()
+    """Why the installed torch cannot use the GPUs here with this ``driver``, and the remedy. None if it probably can."""
+    cuda, capabilities = _cuda_of_torch(), machine._read_capabilities()
+    major = int(first) if (first := (driver or "").partition(".")[0]).isdecimal() else math.inf
+    remedy = _advise_build(major, capabilities)
     if cuda is None:
-        return "this torch cannot use the GPU; get one with CUDA as https://pytorch.org/get-started/locally shows"
-    least = _LEAST_DRIVER.get(int(cuda.partition(".")[0]))
-    major = (driver or "").partition(".")[0]
-    if least and major.isdecimal() and int(major) < least:
-        return (
-            f"the GPU's driver, {driver}, is too old for this torch, whose CUDA {cuda} needs {least} or newer; update the "
-            "driver, or get a torch with an older CUDA as https://pytorch.org/get-started/locally shows"
-        )
+        return f"this torch cannot use the GPU; {remedy}"
+    if major < (least := _LEAST_DRIVER.get(int(cuda.partition(".")[0]), 0)):
+        import torch
+
+        with warnings.catch_warnings(action="ignore"):
+            if not torch.cuda.is_available():  # NVIDIA's cuda-compat lets an older driver run it
+                needs = f"whose CUDA {cuda} needs {least} or newer"
+                return f"the GPU's driver, {driver}, is too old for this torch, {needs}; {remedy}"
+    if lacking := [each for each in capabilities if not _has_kernels(each)]:
+        return f"this torch has no kernels for a GPU of compute capability {lacking[0] / 10}; {remedy}"
     return None
+
+
+def _conv3d_fault() -> str | None:
+    """A warning if this torch computes Conv3d in bf16 without cuDNN (PyTorch issue 166643)."""
+    torch, cudnn = Version(version("torch") or "0"), version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
+    if torch.release[:2] != (2, 9) or (torch.micro and Version(cudnn or "0") >= Version("9.15")):
+        return None
+    return (
+        "torch 2.9.0, and 2.9.1 with cuDNN before 9.15, take several times the GPU memory for Conv3d in bf16, which the VAE "
+        "and the landmark guider use; install a later torch"
+    )
+
+
+def _advise_build(driver: float, capabilities: Sequence[int]) -> str:
+    for build, least, fitting in _BUILDS:
+        if driver >= least and all(each in fitting for each in capabilities):
+            wheels = " ".join(f"{name}=={release}+{build}" for name, release in _TESTED.items())
+            return f"run: pip install {wheels} --index-url https://download.pytorch.org/whl/{build}"
+    return f"update the driver to {_LEAST_DRIVER[13]} or newer, and see https://pytorch.org/get-started/locally"
+
+
+def _has_kernels(capability: int) -> bool:
+    """A kernel also runs on later minor versions, and PTX on all later GPUs."""
+    if all(capability in fitting for *_, fitting in _BUILDS):
+        return True  # without the seconds that importing torch takes
+    import torch
+
+    built = re.findall(r"(sm|compute)_(\d+)", torch._C._cuda_getArchFlags() or "")
+    return any(
+        int(own) <= capability and (kind == "compute" or int(own) // 10 == capability // 10) for kind, own in built
+    )
 
 
 def _requirements() -> Iterator[Requirement]:

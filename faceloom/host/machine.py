@@ -54,22 +54,28 @@ def gpus() -> tuple[Gpu, ...]:
 
     If ``CUDA_VISIBLE_DEVICES`` chooses some by number, as Slurm does, only these count.
     """
-    try:
-        told = subprocess.run(
-            # `nvidia-smi --help-query-gpu` describes the fields. Memory is in MiB.
-            ["nvidia-smi", "--query-gpu=name,memory.total,memory.free,driver_version", "--format=csv,noheader,nounits"],
-            capture_output=True,
-            text=True,
-            timeout=_SMI_S,
-            check=True,
-        )
-    except (OSError, subprocess.SubprocessError):
+    if (rows := _ask_smi("name", "memory.total", "memory.free", "driver_version")) is None:
         return _gpus_of_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
-    rows = [row for row in csv.reader(told.stdout.splitlines(), skipinitialspace=True) if len(row) == 4]
+    return tuple(Gpu(name, _number(total), _number(free), driver) for name, total, free, driver in rows)
+
+
+def _read_capabilities() -> list[int]:
+    """Such as 80 for an A800. It is a query of its own, because old drivers refuse the field."""
+    return [number for (text,) in _ask_smi("compute_cap") or () if (number := _number(text.replace(".", "")))]
+
+
+def _ask_smi(*fields: str) -> list[list[str]] | None:
+    """A row for each GPU that counts. ``nvidia-smi --help-query-gpu`` describes the fields. Memory is in MiB."""
+    command = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
+    try:
+        told = subprocess.run(command, capture_output=True, text=True, timeout=_SMI_S, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return None
+    rows = [row for row in csv.reader(told.stdout.splitlines(), skipinitialspace=True) if len(row) == len(fields)]
     chosen = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")
     if all(number.isdecimal() and int(number) < len(rows) for number in chosen):
         rows = [rows[int(number)] for number in chosen]
-    return tuple(Gpu(name, _number(total), _number(free), driver) for name, total, free, driver in rows)
+    return rows
 
 
 def _gpus_of_torch() -> tuple[Gpu, ...]:
