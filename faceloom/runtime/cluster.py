@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import ray
-from ray._private import services
+from ray._private import ray_constants, services
 from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
 from faceloom.host._files import LONGEST_SOCKET
 from faceloom.host.user_folders import in_home
+from faceloom.runtime._closed_node import closed
 from faceloom.runtime._lean_node import lean
 from faceloom.runtime._node_size import unseen_limits
 from faceloom.runtime._slow_start import patient
@@ -54,6 +55,9 @@ def connect(address: str | None) -> dict[str, float]:
         shared["PYTHONUTF8"] = "1"  # a node may have another locale, and would then not find files by their names
         shared |= {name: os.environ.get(name, value) for name, value in _ALLOCATOR.items()}
         shared["GLIBC_TUNABLES"] = _merge_tunables(os.environ.get("GLIBC_TUNABLES", ""))
+        # Under `uv run`, Ray would pack the project's folder, footage and all, and install it again for the workers.
+        if "RAY_ENABLE_UV_RUN_RUNTIME_ENV" not in os.environ:
+            ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False
         try:
             if address == "local":
                 _start_here(hidden | shared)
@@ -81,7 +85,7 @@ def _start_here(variables: dict[str, str]) -> None:
     folders = _folders()
     if in_home(".ray/auth_token") is None:
         os.environ.setdefault("RAY_AUTH_TOKEN", secrets.token_hex(32))  # else Ray would write one there
-    with patient(), lean(variables, Path.cwd()), _own_modules_only():
+    with patient(), closed(), lean(variables, Path.cwd()), _own_modules_only():
         _start(address="local", **folders, **unseen_limits())
 
 

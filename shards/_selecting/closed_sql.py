@@ -1,7 +1,7 @@
 """A DuckDB that can access only the tables it is given: no files, no network, no extensions, no programs."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import duckdb
@@ -9,9 +9,14 @@ import duckdb
 _CLOSED = (
     "enable_external_access=false",
     "python_enable_replacements=false",
-    "enable_progress_bar=false",
     "lock_configuration=true",
 )
+
+
+def hide_progress(connection: duckdb.DuckDBPyConnection) -> None:
+    """In a notebook without ``ipywidgets``, DuckDB shows no bar, and refuses the setting."""
+    with suppress(duckdb.InvalidInputException):
+        connection.execute("SET enable_progress_bar=false")
 
 
 @contextmanager
@@ -27,6 +32,7 @@ def closed_database(
             connection.register(name, table)
         for name, select in (views or {}).items():
             connection.execute(f"CREATE VIEW {name} AS {select}")
+        hide_progress(connection)
         for setting in _CLOSED:
             connection.execute(f"SET {setting}")
         yield connection

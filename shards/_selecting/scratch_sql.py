@@ -8,6 +8,7 @@ import duckdb
 import pyarrow as pa
 
 from faceloom.errors import UserError
+from faceloom.shards._selecting.closed_sql import hide_progress
 
 _MEMORY = "512MiB"
 _ROWS = 65_536
@@ -46,7 +47,7 @@ def scratch_database() -> Iterator[Scratch]:
         try:
             # With one thread, sums are added up in the same order every time.
             with duckdb.connect(config={"memory_limit": _MEMORY, "threads": 1, "temp_directory": folder}) as connection:
-                connection.execute("SET enable_progress_bar=false")
+                hide_progress(connection)
                 yield Scratch(connection)
         except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:
             raise UserError(
