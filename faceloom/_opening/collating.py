@@ -3,7 +3,7 @@
 from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NoReturn
 
 import torch
 from torch.nn.utils.rnn import pad_sequence
@@ -22,6 +22,11 @@ class _Plain(dict[str, Any]):
 class Clip(_Plain):
     """A decoded sample."""
 
+    def __missing__(self, key: object) -> NoReturn:
+        """A collation asks for item 0 if it takes one sample for a list of them."""
+        lost = "the DataLoader has lost its batch_sampler; give Ray's prepare_data_loader add_dist_sampler=False"
+        raise KeyError(lost if key == 0 else key)
+
 
 class Meta(_Plain):
     """A ``meta.json``. Values may be null, and keys differ between samples."""
@@ -34,7 +39,7 @@ def collate_clips(clips: Sequence[Clip], **_: object) -> dict[str, Any]:
         values = [clip[field] for clip in clips]
         shapes = sorted({tuple(each.shape) for each in values}) if isinstance(first, torch.Tensor) else []
         if len(shapes) < 2:
-            batch[field] = default_collate(values)
+            batch[field] = _stack(field, values)
         elif field == "audio":
             batch[field] = pad_sequence(values, batch_first=True)
         else:
@@ -43,6 +48,17 @@ def collate_clips(clips: Sequence[Clip], **_: object) -> dict[str, Any]:
                 f"shape, use DataLoader(clips, batch_sampler=clips.sampler({len(clips)}))"
             )
     return batch
+
+
+def _stack(field: str, values: list[Any]) -> Any:
+    try:
+        return default_collate(values)
+    except RuntimeError as error:
+        if "shared memory" not in str(error) and "No space left" not in str(error):
+            raise
+        raise RuntimeError(
+            f"a batch of {field} does not fit into /dev/shm; start the container with --shm-size 8g, or use num_workers=0"
+        ) from error
 
 
 def _collate_metas(metas: Sequence[Meta], **_: object) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from numbers import Integral
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -193,7 +194,8 @@ class Dataset:
         Values are bytes until you call its ``decode()``. Only ``fields`` are read: by default the base's, with added flow and
         face tokens. A pass gives each sample once, split evenly over the ranks and their ``DataLoader`` workers. ``rank`` and
         ``world`` default to the values of ``torch.distributed``. ``shuffle`` is a seed, the same on all ranks, for the order
-        of the shards and of the samples in each.
+        of the shards and of the samples in each. In a process group, up to ``world - 1`` samples come twice, so that all
+        ranks get equally many.
         """
         with explain_missing_package("webdataset()"):
             from faceloom._opening.streaming import SampleStream
@@ -223,11 +225,11 @@ class Dataset:
         :class:`Loader`; ``rank`` and ``world`` default to the values of ``torch.distributed``. A remote dataset is read
         through ``cache``, by default the one that ``faceloom train`` uses.
         """
-        from faceloom._opening.loading import make_loader
+        from faceloom._opening.loading import ClipLoader
 
         fields = [fields] if isinstance(fields, str) else list(fields)
-        clips = self._open_clips(fields, where, scope, audio_rate, cache, state)
-        return make_loader(clips, global_batch, state, seed, options)
+        open_clips = partial(self._open_clips, fields, where, scope, audio_rate, cache)
+        return ClipLoader(open_clips, global_batch, state, seed, options)
 
     def _open_clips(
         self,

@@ -2,58 +2,110 @@
 
 import math
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import torch
 
 from faceloom._opening.clips import Clips
 from faceloom._opening.collating import collate_clips
-from faceloom._opening.ranks import find_rank
+from faceloom._opening.ranks import find_rank, is_asked_by_lightning, resume_in_lightning
 from faceloom._opening.shapes import ShapePlan
 from faceloom.errors import UserError
 from faceloom.shards.loader import Loader, _Pending, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 
+_State = Mapping[str, Any]
+_ENDLESS = 10**9
 _ROWS = "__rows__"
 _BYTES_PER_PIXEL = {"video": 3, "control": 3, "face_mask": 1, "lip_mask": 1}
 
 
-def make_loader(
-    clips: Clips, global_batch: int, state: Mapping[str, Any] | None, seed: int, options: dict[str, Any]
-) -> Loader:
-    """See :meth:`faceloom.Dataset.loader`."""
-    rank, world = find_rank(options.pop("rank", None), options.pop("world", None))
-    whole, is_mixed = DatasetShape(clips._reader.digest, clips._reader.shard_sizes), len(clips.shapes) > 1
-    plan = ShapePlan(whole, clips._groups, seed, global_batch) if is_mixed else Plan([whole], seed, fixed_windows=False)
-    if is_mixed and state and state["digest"] != plan.digest:
-        raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
-    options = dict(rank=rank, world=world, consumed=resume(state, plan) if state else 0, **options)
-    if is_mixed or clips._decoder.is_needed:
-        return _ClipLoader(clips, plan, global_batch, **options)
-    return Loader([clips._reader], plan, global_batch, **options)
+class ClipLoader(Loader):
+    """See :meth:`faceloom.Dataset.loader`. ``open_clips`` takes the state that is resumed.
 
+    The shape of a decoded batch is known only when its samples are read, so the thread that reads the last one stacks them.
+    """
 
-class _ClipLoader(Loader):
-    """The shape of a batch is known only when its samples are read, so the thread that reads the last one stacks them."""
+    def __init__(
+        self,
+        open_clips: Callable[[_State | None], Clips],
+        global_batch: int,
+        state: _State | None,
+        seed: int,
+        options: dict[str, Any],
+    ) -> None:
+        self._open_clips, self._global_batch, self._seed, self._options = open_clips, global_batch, seed, options
+        self._given = options.pop("rank", None), options.pop("world", None)
+        self._finishing = threading.Lock()
+        self._open(state, open_clips(state))
 
-    def __init__(self, clips: Clips, plan: Plan, global_batch: int, **options: Any) -> None:
-        self._clips, self._finishing = clips, threading.Lock()
-        super().__init__([clips._reader], plan, global_batch, **options)
+    def _open(self, state: _State | None, clips: Clips) -> None:
+        whole, is_mixed = DatasetShape(clips._reader.digest, clips._reader.shard_sizes), len(clips.shapes) > 1
+        batch, seed = self._global_batch, self._seed
+        plan = ShapePlan(whole, clips._groups, seed, batch) if is_mixed else Plan([whole], seed, fixed_windows=False)
+        if is_mixed and state and state["digest"] != plan.digest:
+            raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
+        self._clips, self._decodes = clips, is_mixed or clips._decoder.is_needed
+        rank, world = find_rank(*self._given)
+        super().__init__(
+            [clips._reader],
+            plan,
+            batch,
+            rank=rank,
+            world=world,
+            consumed=resume(state, plan) if state else 0,
+            **self._options,
+        )
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        resume_in_lightning()
+        return self
+
+    def __next__(self) -> dict[str, Any]:
+        # Lightning starts the ranks after the loader was made. A group that has ended changes nothing.
+        rank, world = find_rank(*self._given, reads=not self.served)
+        if self._pool is not None and world > 1 and (rank, world) != (self._rank, self._world):
+            self.close()
+            self._open(self.state(), self._clips)
+        return super().__next__()
+
+    def state_dict(self) -> dict[str, Any]:
+        """:meth:`state`, under the name by which Lightning and Accelerate put it into their checkpoints."""
+        return self.state()
+
+    def load_state_dict(self, state: _State) -> None:
+        """Go on from ``state``."""
+        self.close()
+        self._open(state, self._open_clips(state))
+
+    def __len__(self) -> int:
+        """Without a length, Lightning reads one batch ahead, and loses it at each epoch's end and in each checkpoint."""
+        if not is_asked_by_lightning():
+            raise TypeError("a loader never ends")
+        return _ENDLESS
+
+    def __bool__(self) -> bool:
+        return True
 
     def _estimate_sample_nbytes(self) -> int:
         per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._decoder.fields)
         return super()._estimate_sample_nbytes() + per_pixel * max(map(math.prod, self._clips.shapes))
 
     def _start(self, positions: range) -> _Pending:
+        if not self._decodes:
+            return super()._start(positions)
         assert self._pool is not None
         batch = {"__position__": torch.arange(positions.start, positions.stop), _ROWS: [None] * len(positions)}
         return _Pending(batch, [self._pool.submit(self._fill_row, batch, {}, *each) for each in enumerate(positions)])
 
     def _read_row(
-        self, dataset: ShardedDataset, batch: dict[str, Any], _rows: Mapping[str, Any], row: int, sample: int
+        self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
+        if not self._decodes:
+            super()._read_row(dataset, batch, rows, row, sample)
+            return
         clip, clips = self._clips._decoder(dataset._read_sample(sample)), batch[_ROWS]
         with self._finishing:
             clips[row] = clip

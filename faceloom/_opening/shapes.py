@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 import torch.utils.data
 
-from faceloom._opening.ranks import find_rank
+from faceloom._opening.ranks import Epochs, find_caller, find_rank, is_asked_by_lightning
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _Order, permutation
@@ -19,41 +19,73 @@ Groups = Sequence[tuple[int, ...]]
 """For each shape, the number of its samples in each shard."""
 
 
+class _BatchSize(int):
+    """Lightning makes a batch sampler anew, from a sampler of its own and this attribute. So it carries the rest."""
+
+    groups: Groups
+    seed: int
+    epochs: Epochs
+
+
 class ShapeSampler(torch.utils.data.Sampler[list[int]]):
     """See :meth:`Clips.sampler`."""
 
     def __init__(
-        self, groups: Groups, batch_size: int, seed: int, drop_last: bool, rank: int | None, world: int | None
+        self,
+        groups: Groups | torch.utils.data.Sampler[int],
+        batch_size: int,
+        seed: int = 0,
+        drop_last: bool = False,
+        rank: int | None = None,
+        world: int | None = None,
     ) -> None:
         if batch_size < 1:
             raise UserError(f"batch_size={batch_size}: give 1 or more")
-        self.batch_size, self.drop_last, self.epoch = batch_size, drop_last, 0
-        self._groups, self._seed = groups, seed
-        self._rank, self._world = find_rank(rank, world)
+        self._epochs = Epochs()
+        if isinstance(groups, torch.utils.data.Sampler):
+            assert isinstance(batch_size, _BatchSize)
+            rank, world = getattr(groups, "rank", None), getattr(groups, "num_replicas", None)
+            groups, seed, self._epochs = batch_size.groups, batch_size.seed, batch_size.epochs
+        self.drop_last, self._batch_size = drop_last, int(batch_size)
+        self._groups, self._seed, self._given = groups, seed, (rank, world)
         self._counts = [self._divide(sum(sizes), batch_size) for sizes in groups]
-        if not len(self):
-            raise UserError(
-                f"too few samples of one shape to give {counted(self._world, 'rank')} a batch of {batch_size}; "
-                "make it smaller, or leave out drop_last"
-            )
+        len(self)  # refuses early what it can
+
+    @property
+    def batch_size(self) -> int:
+        """The samples in a full batch."""
+        if not is_asked_by_lightning():
+            return self._batch_size
+        size = _BatchSize(self._batch_size)
+        size.groups, size.seed, size.epochs = self._groups, self._seed, self._epochs
+        return size
 
     def set_epoch(self, epoch: int) -> None:
-        """Choose the order of the next pass. Without this call, each finished pass leads to the next epoch."""
-        self.epoch = epoch
+        """Choose the order of the next pass. Without this call, each pass has the next epoch."""
+        self._epochs.set(epoch)
+
+    epoch = property(lambda self: self._epochs.upcoming, set_epoch)
 
     def __len__(self) -> int:
-        return self._divide(sum(self._counts), self._world)
+        _, world = (0, 1) if find_caller().splits else find_rank(*self._given)
+        if not (steps := self._divide(sum(self._counts), world)):
+            raise UserError(
+                f"too few samples of one shape to give {counted(world, 'rank')} a batch of {self._batch_size}; "
+                "make it smaller, or leave out drop_last"
+            )
+        return steps
 
     def __iter__(self) -> Iterator[list[int]]:
-        epoch = self.epoch
+        epoch = self._epochs.begin(caller := find_caller())
+        rank, world = (0, 1) if caller.splits else find_rank(*self._given, reads=True)
         orders, starts = _make_orders(self._groups, self._seed)
         shapes, turns = _deal(self._counts, self._seed, epoch)
         for step in range(len(self)):
-            batch = (step * self._world + self._rank) % len(shapes)
-            order, start, first = orders[shapes[batch]], starts[shapes[batch]], int(turns[batch]) * self.batch_size
-            places = range(first, min(first + self.batch_size, len(order)))
-            yield [start + order.at(epoch * len(order) + place)[1] for place in places]
-        self.epoch += self.epoch == epoch
+            batch = (step * world + rank) % len(shapes)
+            order, start, first = orders[shapes[batch]], starts[shapes[batch]], int(turns[batch]) * self._batch_size
+            # Accelerate would drop a short batch with its neighbours, or fill it with another shape.
+            stop = first + self._batch_size if caller.splits else min(first + self._batch_size, len(order))
+            yield [start + order.at(epoch * len(order) + place % len(order))[1] for place in range(first, stop)]
 
     def _divide(self, count: int, by: int) -> int:
         return count // by if self.drop_last else -(-count // by)

@@ -3,6 +3,7 @@
 import copy
 import os
 from collections.abc import Iterator
+from itertools import islice
 from random import Random
 from typing import Any
 
@@ -11,7 +12,7 @@ import webdataset
 
 from faceloom._opening.collating import Meta
 from faceloom._opening.notebook import Sample
-from faceloom._opening.ranks import find_rank
+from faceloom._opening.ranks import Caller, Epochs, find_caller, find_rank, has_group
 from faceloom._opening.selection import Selection
 from faceloom.errors import UserError
 from faceloom.storage.location import is_remote
@@ -22,6 +23,14 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
 
     def __init__(self, selection: Selection, seed: int | None, rank: int | None, world: int | None) -> None:
         webdataset.DataPipeline.__init__(self, _Share(selection, seed, rank, world))
+
+    def set_epoch(self, epoch: int) -> None:
+        """Choose the order of the next pass. Call it before each, because workers count in their own copies."""
+        self.pipeline[0].epochs.set(epoch)
+
+    def __iter__(self) -> Any:
+        self.pipeline[0].begin()
+        return super().__iter__()
 
     def decode(self, *handlers: Any, **options: Any) -> Any:
         """As in the library, but a ``DataLoader`` can batch ``meta.json``. Videos stay bytes; ``.torch()`` decodes them."""
@@ -41,38 +50,61 @@ class _Share:
         find_rank(rank, world)
         self._process = os.getpid()
         self._selection, self._seed, self._given, self._passes = selection, seed, (rank, world), 0
+        self.epochs, self._order = Epochs(), ""
+        self._caller, self._has_group = Caller(), False
+        """What the parent of a spawned worker has found."""
+        self._is_split = False
+
+    def begin(self) -> None:
+        """Start an epoch. With ``with_epoch``, it may have several passes."""
+        found = find_caller()
+        caller = found if found.framework else self._caller
+        self._is_split = found.splits or caller.splits
+        epoch = self.epochs.begin(caller)
+        if caller.framework or self.epochs.was_set:
+            self._order, self._passes = f"epoch {epoch}", 0
 
     def __call__(self) -> Iterator[Sample]:
         worker = torch.utils.data.get_worker_info()
-        share = self._find_share(*((worker.id, worker.num_workers) if worker else (0, 1)))
+        rank, world = (0, 1) if self._is_split else find_rank(*self._given, reads=True)
+        # A rank with a step more than the others would wait for them until the timeout.
+        pads = world > 1 and (self._has_group or has_group())
+        share = self._find_share(rank, world, *((worker.id, worker.num_workers) if worker else (0, 1)), pads=pads)
         if self._process != os.getpid() and is_remote(self._selection.root):
             # The connections of fsspec do not survive a fork. A copied path makes new ones.
             self._selection, self._process = copy.deepcopy(self._selection), os.getpid()
+        # A worker that is started for each epoch counts no passes, but gets a new seed.
+        self._passes += 1
+        order, lacking = f"{self._seed} {self._passes} {self._order or (worker and worker.seed)}", len(share)
+        for sample in self._read(share, order):
+            lacking -= 1
+            yield sample
+        if pads and lacking:  # after a takedown
+            yield from islice(self._read(range(len(self._selection)), f"{order} {share}"), lacking)
+
+    def _read(self, share: range, order: str) -> Iterator[Sample]:
         if self._seed is None:
             return self._selection.read(self._selection.slice(share.start, share.stop))
         # The shares depend on the seed alone, so they stay apart even if ranks are in different passes.
         parts = list(self._selection.sizes)
         Random(self._seed).shuffle(parts)  # noqa: S311
-        spans = self._selection.slice(share.start, share.stop, parts)
-        # A worker that is started for each epoch counts no passes, but gets a new seed.
-        self._passes += 1
-        random = Random(f"{self._seed} {self._passes} {worker and worker.seed}")  # noqa: S311
+        spans, random = self._selection.slice(share.start, share.stop, parts), Random(order)  # noqa: S311
         random.shuffle(spans)
         return self._selection.read(spans, random)
 
-    def _find_share(self, worker: int, workers: int) -> range:
-        rank, world = find_rank(*self._given)
+    def _find_share(self, rank: int, world: int, worker: int, workers: int, *, pads: bool) -> range:
+        samples = range(len(self._selection))
         # All ranks use equally many workers, so that `with_epoch` gives them equally many samples.
-        if not (workers := min(workers, len(self._selection) // world)):
-            raise UserError(
-                f"{len(self._selection)} samples cannot be split over {world} ranks; use loader(), or fewer ranks"
-            )
-        return _divide(_divide(range(len(self._selection)), rank, world), worker, workers)
+        if not (workers := min(workers, len(samples) // world)):
+            raise UserError(f"{len(samples)} samples cannot be split over {world} ranks; use loader(), or fewer ranks")
+        own = _divide(samples, rank, world)
+        return _divide(samples[own.start :][: -(-len(samples) // world)] if pads else own, worker, workers)
 
     def __getstate__(self) -> dict[str, Any]:
-        """A spawned worker has no process group to ask."""
+        """A spawned worker has neither the process group nor the stack."""
         found = find_rank(*self._given)
-        return vars(self) | ({"_given": found} if found[1] > 1 else {})
+        known = {"_given": found, "_has_group": has_group()} if found[1] > 1 else {}
+        return vars(self) | known | {"_caller": find_caller()}
 
 
 def _divide(samples: range, number: int, count: int) -> range:

@@ -22,9 +22,20 @@ The arrays have a row for each frame. Landmarks are in the clip's pixels, and `v
 from glob import glob
 import datasets, webdataset
 
-clips = webdataset.WebDataset(sorted(glob("/path/to/this/folder/shards/*.tar")), shardshuffle=100).decode()
+clips = webdataset.WebDataset(sorted(glob("/path/to/this/folder/shards/*.tar")), shardshuffle=100, empty_check=False, \
+nodesplitter=webdataset.split_by_node).decode()
 clips = datasets.load_dataset("/path/to/this/folder", split="train", streaming=True)
 ```
+
+That gives each rank whole tars, so **ranks get unequal shares, or none**, and Accelerate would split them again.
+To train on several ranks, in any framework, draw tars at random, and give each worker a fixed number of clips per epoch:
+
+```python
+tars = sorted(glob("/path/to/this/folder/shards/*.tar"))
+clips = webdataset.WebDataset(tars, resampled=True, shardshuffle=False, nodesplitter=None).decode().with_epoch(1000)
+```
+
+For exact epochs, a resume, and batches of one shape, read this folder with `faceloom.open`.
 
 """
 _REMEDY = "delete it to get a new one when the export next changes"

@@ -1,0 +1,28 @@
+"""Trains a toy model with Accelerate.
+
+accelerate launch with_accelerate.py talks/export
+"""
+
+import sys
+
+import torch
+from accelerate import Accelerator
+from torch.utils.data import DataLoader
+
+import faceloom
+
+if __name__ == "__main__":
+    accelerator = Accelerator()
+    clips = faceloom.open(sys.argv[1]).torch(["landmarks"])
+    batches = DataLoader(clips, batch_sampler=clips.sampler(2), num_workers=2)
+    model = torch.nn.Linear(3, 1)
+    model, optimizer, batches = accelerator.prepare(model, torch.optim.AdamW(model.parameters()), batches)
+    for epoch in range(3):  # a resumed run begins with its own number
+        batches.set_epoch(epoch)
+        for batch in batches:
+            optimizer.zero_grad()
+            loss = model(batch["landmarks"]).abs().mean()
+            accelerator.backward(loss)
+            optimizer.step()
+        print(f"epoch {epoch}: {loss.item():.1f}")
+    accelerator.end_training()

@@ -1,0 +1,40 @@
+"""Trains a toy model with Ray Train.
+
+python with_ray.py talks/export
+"""
+
+import sys
+from pathlib import Path
+
+import torch
+from ray.train import RunConfig, ScalingConfig
+from ray.train.torch import TorchTrainer, prepare_data_loader, prepare_model
+from torch.utils.data import DataLoader
+
+import faceloom
+
+
+def train(config: dict[str, str]) -> None:
+    """One rank."""
+    clips = faceloom.open(config["data"]).torch(["landmarks"])
+    batches = DataLoader(clips, batch_sampler=(sampler := clips.sampler(2)), num_workers=2)
+    batches = prepare_data_loader(batches, add_dist_sampler=False)  # the sampler splits the clips
+    model = prepare_model(torch.nn.Linear(3, 1))
+    optimizer = torch.optim.AdamW(model.parameters())
+    for epoch in range(3):  # a resumed run begins with its own number
+        sampler.set_epoch(epoch)
+        for batch in batches:
+            optimizer.zero_grad()
+            loss = model(batch["landmarks"]).abs().mean()
+            loss.backward()
+            optimizer.step()
+        print(f"epoch {epoch}: {loss.item():.1f}")
+
+
+if __name__ == "__main__":
+    TorchTrainer(
+        train,
+        train_loop_config={"data": str(Path(sys.argv[1]).absolute())},
+        scaling_config=ScalingConfig(num_workers=2),
+        run_config=RunConfig(storage_path=str(Path("runs").absolute())),
+    ).fit()
