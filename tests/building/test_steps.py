@@ -18,6 +18,8 @@ from tests.archives import unpack
 from tests.released.make_builds import FOOTAGE
 from tests.released.make_reviewed import REVIEWED
 
+REPEATED = "note: --set run.block_clips is given 2 times; only the last one counts\n"
+
 
 @pytest.fixture
 def build(run, tmp_path, monkeypatch):
@@ -63,7 +65,7 @@ def test_a_refused_export_is_the_last_step_named_and_the_page_is_written(build, 
 
     monkeypatch.setattr(_run, "export", refuse)
     code, told, error = build()
-    assert (code, error) == (2, "error: refused\n")
+    assert (code, error) == (2, f"{REPEATED}error: refused\n")
     assert told.endswith(": exporting\n")
     assert Path("reviewed/audit.html").is_file()
 
@@ -72,7 +74,7 @@ def test_a_quiet_build_prints_nothing_and_spends_no_time_on_the_summary(build, m
     monkeypatch.setattr("faceloom.cli.build.text_console", lambda: Console(quiet=True, force_terminal=True))
     monkeypatch.delattr(_run, "_try_other_settings")
     monkeypatch.delattr(_run, "inspect_samples")
-    assert build() == (0, "", "")
+    assert build() == (0, "", REPEATED)
     assert Path("reviewed/audit.html").is_file()
 
 

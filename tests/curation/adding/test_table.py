@@ -201,7 +201,7 @@ def test_a_repack_selects_by_the_columns_and_carries_them(scored, tmp_path, run)
     assert verify(out) == []
 
 
-def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same(scored, scores, tmp_path):
+def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same_condition(scored, scores, tmp_path):
     def planned(where):
         return prepare(scored, tmp_path / "out", "folder", 5, "a person", where=where)
 
@@ -214,8 +214,8 @@ def test_an_export_takes_the_chosen_clips_and_resumes_only_with_the_same(scored,
         planned(None)
     scores.write_text(scores.read_text().replace("False", "True"))
     join_table(scored, scores, replace=True)
-    with pytest.raises(UserError, match="selects other clips now"):
-        planned("sharp")
+    sharp = ask(scored, "SELECT clip_id FROM ledger WHERE sharp AND outcome = 'kept'").rows
+    assert planned("sharp").samples == len(sharp) == 3
 
 
 @pytest.mark.parametrize("file", ["measure.json", "part-00001.parquet", "part-00002.parquet"])

@@ -47,7 +47,7 @@ def export(dataset, failing=(), **options):
         runner.run({})
     assert prepare(*arguments, **options).finished
     rows = [row for table in read_outcomes(plan.out, plan.parts) for row in table.to_pylist()]
-    videos = {path.stem for path in plan.out.rglob("*.mp4")}
+    videos = {path.stem for path in plan.out.rglob("*.mp4") if "dropped" not in path.parts}
     listed = (plan.out / "metadata.json").read_text()
     assert videos == {row["clip_id"] for row in rows if row["clip_id"] in listed}
     return videos, {row["source_key"]: row["message"] for row in rows}
