@@ -24,7 +24,7 @@ from faceloom.curation.exports.targets import ASIDE, Size, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._format import storage
 from faceloom.shards._format.prompts import read_prompts
-from faceloom.shards._format.stills import STILL_FILE, Still, judge_stills, read_picture, read_stills
+from faceloom.shards._format.stills import STILL_FILE, STILLS_FOLDER, Still, judge_stills, read_picture, read_stills
 from faceloom.shards._format.trigger import with_trigger
 from faceloom.shards._format.verdicts import tell_doubt
 
@@ -103,6 +103,19 @@ def remove_taken_down(dataset: Path, out: Path, target: Target, begin: Callable[
         remove_copies(out)
         _write_list(out, [each for each in listed if each.still_id in staying])
     return bool(gone)
+
+
+def remove_forgotten(dataset: Path, out: Path, target: Target) -> None:
+    """Delete the unlisted stills whose pictures lie in ``dataset`` without a row, as in a backup that was refreshed.
+
+    Only these pictures tell them from the user's own images.
+    """
+    if names := [name for name in storage.file_names(dataset / STILLS_FOLDER) if STILL_FILE.fullmatch(name)]:
+        known = {*read_stills(dataset)["still_id"].to_pylist(), *(each.still_id for each in list_stills(out))}
+        found = (ExportedStill(Path(name).stem, f"{IMAGES}/{name}", "", 0, 0) for name in names)
+        if gone := [each for each in found if each.still_id not in known and (out / each.file).exists()]:
+            remove_copies(out)
+            _delete(out, target, gone)
 
 
 def _describe(still: Still, trigger: str | None) -> ExportedStill:

@@ -11,7 +11,7 @@ import pyarrow as pa
 from faceloom.building._person.sheet import is_sheet
 from faceloom.building._request import Request
 from faceloom.curation.audit.page.page import is_page_of
-from faceloom.curation.exports._still_files import restore_list
+from faceloom.curation.exports._still_files import remove_forgotten, restore_list
 from faceloom.curation.exports._stills import list_stills
 from faceloom.curation.exports._updating.report import Followed
 from faceloom.curation.exports.plan import _follow, read_record
@@ -74,6 +74,7 @@ class Beside:
         with Lease(lease_path(self.export), "takedown"):
             try:
                 restore_list(self.dataset, self.export)  # while the dataset knows all stills
+                remove_forgotten(self.dataset, self.export, read_record(self.export).target)
             except OSError as error:
                 raise unwritable(self.export, error) from None
             yield

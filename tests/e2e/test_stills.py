@@ -155,10 +155,16 @@ def test_a_still_that_has_come_together_with_its_like_is_replaced(out, build):
     assert (prompts(out), rows_of(out)[0]["rule"]) == (first, "nearly_the_same")
 
 
+def forget_stills(dataset):
+    for picture in dataset.glob("stills/*"):
+        picture.unlink()
+    update_stills(dataset, Wishes(0), None)
+
+
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build, monkeypatch, upgraded):
     her, check, find = still_of(out, "her.jpg"), Checker.find_room, FrameFinder.find
-    update_stills(out / "dataset", Wishes(0), None)
+    forget_stills(out / "dataset")
     (out / f"dataset/stills/{her['still_id']}.txt").write_text("xx")
     with monkeypatch.context() as patch:
         patch.setattr(
@@ -182,7 +188,7 @@ def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build,
 def test_outages_cost_no_still_of_people_who_share_a_task(out, build, monkeypatch):
     before = {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")}
     wanted, run_task = count_wanted(read_stills(out / "dataset")), runner._run_task
-    update_stills(out / "dataset", Wishes(0), None)
+    forget_stills(out / "dataset")
 
     def run_until_it_works(*arguments):
         for task in (b"first", b"second", b"third"):

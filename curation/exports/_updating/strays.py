@@ -12,7 +12,7 @@ from faceloom.curation.exports._stills import IMAGES, list_stills
 from faceloom.curation.exports._storage import find_bytes, find_files
 from faceloom.curation.exports.targets import ASIDE, Target
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.stills import STILL_FILE
+from faceloom.shards._format.stills import STILL_FILE, read_stills
 from faceloom.shards._format.storage import remove_files, write_atomic
 from faceloom.shards._reading.gaps import Gaps
 from faceloom.shards.dataset import DatasetRecord
@@ -51,17 +51,18 @@ def remove_strays(dataset: Path, base: DatasetRecord, out: Path, target: Target)
     stills = [
         each for each in find_files(out / IMAGES, "*") if STILL_FILE.fullmatch(each.name) and each.stem not in listed
     ]
-    unlisted, removed, unexplained = {each.stem for each in stills}, Gaps(base.removals), set()
+    known = set(read_stills(dataset)["still_id"].to_pylist()) if stills else set()
+    removed, unexplained = Gaps(base.removals), set()
 
     @cache
     def read_stored() -> ClipIds:
         return ClipIds(clip for rows in ClipTable(dataset).samples() for clip in rows["clip_id"].to_pylist())
 
     def is_stray(clip: str) -> bool:
-        if not (clip in unlisted or removed.has(clip) or clip in read_stored()):
+        if not (clip in known or removed.has(clip) or clip in read_stored()):
             unexplained.add(clip)
         return clip not in unexplained
 
     count = follow_rows(out, target, is_stray)
-    remove_files(stills)
+    remove_files(stills := [each for each in stills if is_stray(each.stem)])
     return count + len(stills), sorted(unexplained)
