@@ -186,7 +186,7 @@ KINDS = (
     Kind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
     Kind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     Kind(SOURCES_NAME, checking.by_reading(read_sources), NOTHING, erasing.erase_sources, "remade"),
-    Kind(DERIVATIVES_FOLDER, checking.by_reading(read_derivatives), NOTHING, NOTHING, "left"),
+    Kind(DERIVATIVES_FOLDER, checking.by_reading(read_derivatives), NOTHING, NOTHING, "remade"),
     Kind(SIDES_NAME, checking.by_reading(read_sides), NOTHING, NOTHING, "inherited"),
     # These exist only while a command runs, or after it was killed.
     Kind(NEXT_RECORD_NAME, WITH_BLOCKS, NOTHING, WITH_BLOCKS, "left"),
