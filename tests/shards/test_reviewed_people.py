@@ -90,7 +90,7 @@ def test_decisions_hold_after_new_footage_in_another_cut_and_without_the_table(r
     recut = video("ben", Seen(face("ben"), rule="yaw"), person_id="ben")
     embedded_dataset(tmp_path / "new", *VIDEOS[:2], recut)
     shutil.copy(review.root / DECISIONS_NAME, tmp_path / "new")
-    find_people(tmp_path / "new", reused=review.root)
+    find_people(tmp_path / "new", reused=[review.root])
     assert who(Reviewer(tmp_path / "new")) == before
     (tmp_path / "new" / PEOPLE_NAME).unlink()
     find_people(tmp_path / "new")
