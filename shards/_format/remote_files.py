@@ -59,7 +59,7 @@ def _parse_time(text: str) -> Any:
     try:
         return datetime.fromisoformat(text)
     except (TypeError, ValueError):
-        from botocore.utils import parse_timestamp  # type: ignore[import-untyped]
+        from botocore.utils import parse_timestamp
 
         return parse_timestamp(text)
 
