@@ -35,7 +35,7 @@ def finish(request, transcripts=True):
     update_page(request.dataset, request.audit)
     result = count_yield(request, SimpleNamespace(clips=None)).result
     setup = SimpleNamespace(
-        request=request, config=CONFIG, earlier=None, transcripts=transcripts, prompts=SimpleNamespace(lines=list)
+        request=request, config=CONFIG, earlier=(), transcripts=transcripts, prompts=SimpleNamespace(lines=list)
     )
     tried = _advice._try(request.dataset, [Question(CONFIG)], 1, 300.0, 120.0)
     return (result.kept, result.seconds_out), inspect_samples(setup), tried, (request.dataset / "README.md").read_text()

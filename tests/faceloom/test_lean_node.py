@@ -65,9 +65,14 @@ def test_a_later_task_finds_the_process_of_an_earlier_one_although_no_cpu_is_fre
 
 def test_a_plan_foresees_the_resources_without_starting_a_process(told):
     assert told["before"] == 0
-    assert told["foreseen"].keys() == told["resources"].keys()
-    for kind, amount in told["resources"].items():  # other tests take memory meanwhile
-        assert told["foreseen"][kind] == (pytest.approx(amount, rel=0.5) if "memory" in kind else amount)
+    # A node also has a resource that is named after its address. No plan uses it.
+    foreseen, real = (
+        {kind: amount for kind, amount in told[name].items() if not kind.startswith("node:")}
+        for name in ("foreseen", "resources")
+    )
+    assert foreseen.keys() == real.keys()
+    for kind, amount in real.items():  # other tests take memory meanwhile
+        assert foreseen[kind] == (pytest.approx(amount, rel=0.5) if "memory" in kind else amount)
 
 
 def test_the_idle_agent_does_not_outlive_a_driver_that_dies(told):
