@@ -9,16 +9,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.animation.portrait import Portrait
+from faceloom.curation._analyse.driving import Casting
 from faceloom.curation.footage.given_files import naming
 from faceloom.curation.footage.video import FrameReader, Probe, probe, sample_indices
 from faceloom.errors import UserError
 from faceloom.landmarks._travel import add_travel, list_last_seen
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw, draw_clip
-from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import pieces
-from faceloom.landmarks.landmarker import Box, landmark_box
+from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.smirk_backend import carry_robustly
 from faceloom.landmarks.topology import EYES
@@ -31,7 +31,6 @@ from its own rotation, and keeps its own position and size. ``self``: the landma
 are, for a portrait that is one of its frames."""
 
 _ASPECT_TOLERANCE = 0.01
-_LOOKED_FRAMES = 5  # in which other people are looked for
 
 
 @dataclass(frozen=True, eq=False)
@@ -47,6 +46,7 @@ class DrivingVideo:
     """T frames. Gaps of up to three frames are filled; in longer ones, landmarks are NaN."""
     note: str | None = None
     """If the video shows several people: whom the record is about, for the user."""
+    _cut_notes: Sequence[str] = ()
 
     def __len__(self) -> int:
         return len(self.shown)
@@ -96,30 +96,18 @@ def read_driving_video(
     with naming(path, "driving"):
         probed = probe(str(path))
         shown = sample_indices(probed.pts_s, fps)
-        looked = set(np.linspace(0, len(shown) - 1, _LOOKED_FRAMES).astype(int).tolist())
-        people: dict[int, list[Box]] = {}
 
-        def frames() -> Iterator[NDArray[np.uint8]]:
-            for done, frame in enumerate(FrameReader(probed).frames(shown)):
-                report(done, len(shown))
-                if done in looked and done not in people:
-                    people[done] = [face.box for face in faces_of(frame, reader.landmarker, small=True)]
+        def frames(before: int) -> Iterator[NDArray[np.uint8]]:
+            # Each of the two passes counts as half of the search.
+            for done, frame in enumerate(FrameReader(probed).frames(shown), before):
+                if done % 2 == 0:
+                    report(done // 2, len(shown))
                 yield frame
 
-        record = reader.moving(frames)
-        return DrivingVideo(path, probed, shown, fps, record, _followed(path, record, people))
-
-
-def _followed(path: Path, record: LandmarkRecord, people: dict[int, list[Box]]) -> str | None:
-    """A note about which of several ``people``, by number of the frame, the ``record`` follows; None if there is only one."""
-    for number, boxes in people.items():
-        if len(boxes) > 1 and record.found[number]:
-            own = landmark_box(record.points[number], record.width, record.height).centre[0]
-            centres = sorted(box.centre[0] for box in boxes)
-            at = int(np.abs(np.array(centres) - own).argmin())
-            place = "on the left" if at == 0 else "on the right" if at == len(centres) - 1 else "in the middle"
-            return f"{path} shows {len(boxes)} people; the portrait moves like the one {place}"
-    return None
+        casting = Casting(frames(0), fps, reader)
+        record = reader.moving(lambda: frames(len(shown)), casting.correct)
+    note = next(iter(casting.describe_people(path)), None)
+    return DrivingVideo(path, probed, shown, fps, record, note, casting.describe_cuts(path, record))
 
 
 def drive(

@@ -10,12 +10,12 @@ from numpy.typing import NDArray
 from pydantic import Field
 
 from faceloom.config import Section
+from faceloom.curation._analyse.driving import open_finder
 from faceloom.curation._features.face_tokens import align_face
 from faceloom.curation._framing.crop import CropConfig, CropWindow, choose_window, render_window
 from faceloom.curation.footage.given_files import Picture, naming, read_image
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
-from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, to_crop
@@ -103,7 +103,8 @@ def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> 
         notes.append(f"{path} is too large for a video; it is scaled down to {picture.shape[1]}x{picture.shape[0]} px")
     with naming(path, "portrait"):
         record = reader.still(picture)
-    count = len(faces_of(picture, reader.landmarker, small=True))
+    with open_finder() as finder:
+        count = len(finder.census(picture))
     if count > 1:
         notes.append(f"{path} shows {count} faces; the largest is animated")
     face_px = face_height_px(record)

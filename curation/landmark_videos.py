@@ -7,12 +7,14 @@ from typing import Any, Literal
 import cv2
 import numpy as np
 
+from faceloom.curation._analyse.driving import Casting
 from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
+from faceloom.landmarks._travel import list_last_seen
 from faceloom.landmarks.backend import BackendName, load_backend
 from faceloom.landmarks.drawing import STYLES, draw
 from faceloom.landmarks.face_reader import FaceReader
@@ -90,9 +92,9 @@ def retarget(
 ) -> None:
     """Write ``out``: the frames of ``driving``, the portrait, and its landmarks moving like the person in the driving video.
 
-    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled; longer ones show no
-    landmarks. All pictures have 480 lines. ``report`` gets one line when the search for the face begins, and one when it is
-    done. Frames are decoded twice instead of being kept, so that memory does not grow with the length of the video. Raises
+    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled; in longer ones, the drawing
+    holds still. All pictures have 480 lines. ``report`` gets progress and notes. Frames are decoded again instead of being
+    kept, so that memory does not grow with the length of the video. Raises
     :class:`UserError` that names the file if one cannot be read or shows no face.
     """
     portrait, driving, out = location(portrait), location(driving), location(out)
@@ -107,14 +109,18 @@ def retarget(
             probed = probe(str(driving))
             shown = sample_indices(probed.pts_s, FPS)
             report(f"finding the face in {len(shown)} frames of {driving}, {FPS} per second")
-            driver = reader.moving(lambda: FrameReader(probed).frames(shown))
+            casting = Casting(FrameReader(probed).frames(shown), FPS, reader)
+            driver = reader.moving(lambda: FrameReader(probed).frames(shown), casting.correct)
+        for note in casting.describe(driving, driver, reference):
+            report(f"note: {note}")
         backend = reader.backend
     report(f"found it in {int(driver.found.sum())} of {len(driver)} frames; drawing the landmarks")
     if smoothed:
         driver = smooth(driver)
+    held = list_last_seen(np.asarray(np.isfinite(driver.points).all(axis=(1, 2))))
     still = scaled(image)
     height, width = still.shape[:2]
-    points_px = backend.onto(driver, reference) * np.array([width, height], np.float32)
+    points_px = backend.onto(driver, reference)[held] * np.array([width, height], np.float32)
     panels = (
         np.concatenate([scaled(frame), still, draw(px, height, width, style)], axis=1)
         for frame, px in zip(FrameReader(probed).frames(shown), points_px, strict=True)

@@ -4,7 +4,7 @@ This is for footage that is known to show one person. Curation decides which fac
 the footage is suitable for training.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,9 +14,15 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import TILE_OVERLAP, TILES, Box, Face, Landmarker, tile_regions
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
+_Correct = Callable[[int, NDArray[np.uint8], Face | None], Face | None]
+
 
 def extract(
-    frames: Iterable[NDArray[np.uint8]], landmarker: Landmarker, canonical: CanonicalFace, _in_place: bool = False
+    frames: Iterable[NDArray[np.uint8]],
+    landmarker: Landmarker,
+    canonical: CanonicalFace,
+    _in_place: bool = False,
+    _correct: _Correct | None = None,
 ) -> LandmarkRecord:
     """The record of the largest face in the first of ``frames`` that shows one, followed through the rest.
 
@@ -24,16 +30,17 @@ def extract(
     searched around the face's last position, then everywhere. A frame without a face is NaN and not ``found``. Nothing is
     smoothed. Raises :class:`UserError` if no frame shows a face. The message has no file name, so the caller must add it.
     With ``_in_place``, the last frame's landmarks stand in for the detector, as they do in exported clips.
+    ``_correct`` replaces the search everywhere. It gets number, frame and followed face, and returns the face to take.
     """
     points, blendshapes = [], []
     width = height = 0
     last: Box | None = None
     face: Face | None = None
-    for frame in frames:
+    for number, frame in enumerate(frames):
         height, width = frame.shape[:2]
         face = landmarker._in_place(frame, face) if face and _in_place else None
         face = face or (landmarker.follow(frame, last) if last else None)
-        face = face or next(iter(faces_of(frame, landmarker)), None)
+        face = _correct(number, frame, face) if _correct else face or next(iter(faces_of(frame, landmarker)), None)
         points.append(face.points if face else np.full((POINTS, 3), np.nan, np.float32))
         blendshapes.append(face.blendshapes if face else np.full(BLENDSHAPES, np.nan, np.float32))
         last = face.box if face else last

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend, BackendName
 from faceloom.landmarks.block_means import block_means
-from faceloom.landmarks.extract import extract
+from faceloom.landmarks.extract import _Correct, extract
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker, landmark_box, landmarker_file
 from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
@@ -63,13 +63,15 @@ class FaceReader:
         points = from_region(record.points, whole, width, height)
         return replace(record, points=points, width=width, height=height)
 
-    def moving(self, frames: Callable[[], Iterable[NDArray[np.uint8]]]) -> LandmarkRecord:
+    def moving(
+        self, frames: Callable[[], Iterable[NDArray[np.uint8]]], _correct: _Correct | None = None
+    ) -> LandmarkRecord:
         """The face in a video, as a record; :func:`faceloom.landmarks.extract.extract` says which face.
 
         ``frames()`` returns all frames from the first on, uint8 ``[H, W, 3]``. It is called a second time for SMIRK, so
         that no frame has to be kept. Gaps of up to three frames are filled; longer ones are NaN.
         """
-        record = interpolate_missing(extract(frames(), self.landmarker, self._canonical))
+        record = interpolate_missing(extract(frames(), self.landmarker, self._canonical, _correct=_correct))
         return self._with_smirk(record, frames)
 
     def _with_smirk(

@@ -2,12 +2,13 @@
 
 import hashlib
 import io
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import numpy as np
 from PIL import Image, PngImagePlugin
 
+from faceloom.curation._analyse.driving import Casting, open_finder
 from faceloom.curation._framing.crop import CropConfig, head_boxes, render_window
 from faceloom.curation._framing.export_crop import ExportConfig, Subject, choose_frame
 from faceloom.curation._framing.neighbours import corners
@@ -22,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.host._plural import counted
 from faceloom.landmarks._travel import add_travel, list_last_seen
 from faceloom.landmarks.block_means import block_means
-from faceloom.landmarks.extract import extract, faces_of
+from faceloom.landmarks.extract import extract
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
@@ -63,7 +64,7 @@ def retarget_like(
             picture = _frame_portrait(picture, record.crops or _SAMPLES, reader, report)
             face = reader.still(picture)
         with naming(driving, "driving"):
-            motion = _read_motion(driving, record, frames, reader, report)
+            motion = _read_motion(driving, face, record, frames, reader, report)
     motion = smooth(motion) if smoothed else motion
     size, seen = (face.width, face.height), np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
     if lost := int((~seen).sum()):
@@ -98,7 +99,8 @@ def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, r
         return picture
     points = reader.still(picture).points
     box, face_px = landmark_box(points[0], width, height), float(face_height_px(points, width, height)[0])
-    others = [each.box for each in faces_of(picture, reader.landmarker, small=True) if not each.box.continues(box)]
+    with open_finder() as finder:
+        others = [each.box for each in finder.census(picture) if not each.box.continues(box)]
     if others:
         report(f"note: the portrait shows {len(others) + 1} faces; the largest is taken")
     heads = [Box(*head) for head in head_boxes(corners(others)).tolist()]
@@ -112,7 +114,12 @@ def _frame_portrait(picture: Picture, crops: ExportConfig, reader: FaceReader, r
 
 
 def _read_motion(
-    driving: Path, record: ExportRecord, frames: int | None, reader: FaceReader, report: Report
+    driving: Path,
+    portrait: LandmarkRecord,
+    record: ExportRecord,
+    frames: int | None,
+    reader: FaceReader,
+    report: Report,
 ) -> LandmarkRecord:
     """The face from the video's start on, measured as in an exported clip."""
     target, probed = record.target, probe(str(driving))
@@ -123,11 +130,17 @@ def _read_motion(
         raise UserError(f"it has only {counted(len(shown), 'frame')} at {target.fps} per second, and {needed}")
     if frames is None and most > record.frames:
         report(f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {most}")
-    pictures = FrameReader(probed).frames(shown[: frames or min(most, record.frames)])
-    if (block := min(probed.width, probed.height) // _SHORT_SIDE) > 1:
-        height, width = (side // block * block for side in (probed.height, probed.width))
-        pictures = (block_means(each[:height, :width], block) for each in pictures)
-    motion = extract(pictures, reader.landmarker, reader._canonical, _in_place=True)
+    block = max(1, min(probed.width, probed.height) // _SHORT_SIDE)
+    height, width = (side // block * block for side in (probed.height, probed.width))
+
+    def decode() -> Iterator[Picture]:
+        for picture in FrameReader(probed).frames(shown[: frames or min(most, record.frames)]):
+            yield block_means(picture[:height, :width], block) if block > 1 else picture
+
+    casting = Casting(decode(), target.fps, reader)
+    motion = extract(decode(), reader.landmarker, reader._canonical, _in_place=True, _correct=casting.correct)
+    for note in casting.describe(driving, motion, portrait):
+        report(f"note: {note}")
     return interpolate_missing(motion, int(_MAX_GAP_S * target.fps))
 
 

@@ -184,15 +184,13 @@ def test_driving_oneself_from_ones_first_frame_keeps_place_and_shape() -> None:
 
 
 def test_the_drivers_translation_and_size_are_dropped_and_the_references_kept() -> None:
-    wandering = [pose_of((0, 0, 0), (3 * i - 5, 2 * i, -40 - 6 * i)) for i in range(4)]
-    driving = record_of(np.repeat(HEAD[None], 4, axis=0), wandering, np.zeros((4, 52)))
-    poses = [ray_rotation(p[:3, 3]) for p in wandering]  # turned along, so that the camera sees no rotation
-    for pose, rotation in zip(wandering, poses, strict=True):
-        pose[:3, :3] = rotation
-    driving = record_of(np.repeat(HEAD[None], 4, axis=0), wandering, np.zeros((4, 52)))
+    """A pan and a zoom: the network sees the same crop, so its points only move and grow."""
+    driving = record_of(np.repeat(HEAD[None], 4, axis=0), [pose_of((0, 0, 0), (0, 0, -50))] * 4, np.zeros((4, 52)))
+    for i, points in enumerate(driving.points):
+        points[:] = (points - 0.5) * (1 + i / 10) + [0.5 + i / 15, 0.5 - i / 30, 0.5]
     reference = record_of(HEAD[None], [pose_of((12, 3, -4), (6, -2, -60))], np.zeros((1, 52)))
     moved = BACKEND.onto(driving, reference) * [WIDTH, HEIGHT]
-    np.testing.assert_allclose(moved, np.broadcast_to(moved[:1], moved.shape), atol=0.02)
+    np.testing.assert_allclose(moved, np.broadcast_to(moved[:1], moved.shape), atol=2)  # 1 % of the face
     np.testing.assert_allclose(moved[0], reference.points[0, :, :2] * [WIDTH, HEIGHT], atol=0.02)
 
 
