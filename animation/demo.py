@@ -26,6 +26,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.export import RECORD, export
 from faceloom.training.run_folder import CHECKPOINTS
+from faceloom.training.validation_video import _make_caption
 from faceloom.weights.models import model_path
 
 Results = dict[str, dict[str, dict[str, float | None]]]
@@ -35,7 +36,7 @@ MAKERS = ("animated", "still", "noise")
 METRICS = ("truth_mae", "truth_lip_gap_correlation", "truth_expression", "truth_pose_deg")
 FACE_SHARE = "face_share"
 """One more metric: the share of frames with a face that could be measured."""
-LEAST_CORRELATION, LEAST_FACE_SHARE = 0.5, 0.5
+LEAST_CORRELATION, LEAST_FACE_SHARE = 0.7, 0.95
 """What the demo requires to say that the lips follow: the correlation of their gap with the true one, and the share of
 frames with a face. A few frames can correlate by chance."""
 
@@ -45,6 +46,7 @@ _NOISE_LEVELS = 8.0
 _WANTED_BY = "faceloom demo"
 _SUMMARY, _MODEL = "summary.json", "model"
 _SHEET_FRAMES = (4, 12, 20, 28, 36, 44)
+_SHEET_TITLE = "True clips above their animations. These clips share their seconds with training."
 _SHEET_PX = (240, 160)
 
 
@@ -90,7 +92,7 @@ def animate_held_out(
             made = decode_video(pair.out.read_bytes())
             results[key] = _measured(made, true[0], pair.driving, tracker)
             rows += [_row(true), _row(made)]
-    write_atomic(out / "sheet.jpg", _jpeg(np.concatenate(rows)))
+    write_atomic(out / "sheet.jpg", _jpeg(np.concatenate([_make_caption(_SHEET_TITLE, rows[0].shape[1]), *rows])))
     write_atomic(summary, (json.dumps(results, indent=2) + "\n").encode())
     return results
 

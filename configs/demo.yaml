@@ -1,4 +1,4 @@
-# For `faceloom demo --long`, which runs on two CPU cores without a GPU or a model hub. Other settings have their defaults.
+# For `faceloom demo`, which runs on two CPU cores without a GPU or a model hub. Other settings have their defaults.
 curate:
   # The footage shows one man at 176 x 144, far less than real footage should have. He tilts his head by up to 32 degrees.
   character:

@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING
 
 from faceloom.curation._networks.dlib_resnet import DLIB_FILE, DlibResnet
 from faceloom.curation._vision.recognition import Recogniser
+from faceloom.errors import UserError
 from faceloom.evaluation.metrics import Metric
 from faceloom.evaluation.scrfd import Scrfd
 from faceloom.host.device import Device, torch_device
 from faceloom.weights import models
+from faceloom.weights.node_models import bring_to_node
 
 if TYPE_CHECKING:  # importing torch takes seconds per process, and most evaluations do not have these networks
     from faceloom.evaluation.curricular import CurricularFace
@@ -33,6 +35,14 @@ def present(metrics: Iterable[Metric]) -> set[str]:
     """The names of those files that the metrics need and that are present."""
     wanted = {name for metric in metrics for name in metric.needs}
     return {name for name in wanted if models.locate_user_file(name) is not None}
+
+
+def _fetch_dlib() -> set[str]:
+    """The name of dlib's file, if it can be had. Only one metric needs it."""
+    try:
+        return set(bring_to_node({DLIB_FILE: "faceloom evaluate"}))
+    except UserError:
+        return set()
 
 
 def why_absent(metric: Metric, available: Collection[str]) -> str:

@@ -1,27 +1,23 @@
 """Runs an evaluation: measures each pair in a separate process, then computes the metrics over all videos."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.curation._networks.dlib_resnet import DLIB_FILE
-from faceloom.errors import UserError
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.frechet import frechet_distance
 from faceloom.evaluation.measure import Measure, absent
 from faceloom.evaluation.metrics import METRICS, Metric, Mode
-from faceloom.evaluation.networks import load_networks, present, why_absent
+from faceloom.evaluation.networks import _fetch_dlib, load_networks, present, why_absent
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.video import VideoReport, measure, start
 from faceloom.host._gpu_errors import GpuError
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.runtime.subprocesses import apart
-from faceloom.weights.node_models import bring_to_node
 
 
 @dataclass(frozen=True, eq=False)
@@ -51,8 +47,7 @@ def evaluate(
     available = present(metrics)
     task_file = landmarker_file("faceloom evaluate")
     if "v2" in modes:
-        with suppress(UserError):  # the other metrics do not need it, and its own says what is missing
-            available |= bring_to_node({DLIB_FILE: "faceloom evaluate"}).keys()
+        available |= _fetch_dlib()
     load_networks(available, config.device)  # once here, so that a bad file raises an error and not a crash
     workers = config.workers or cores()
     prepare = partial(start, task_file, frozenset(available), frozenset(modes), config)

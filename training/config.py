@@ -40,6 +40,11 @@ class ScratchConfig(Section):
     face_tokens: FaceTokens = 729
     """Number of face tokens. With fewer than 729, each token is the mean over a square of patches. On a small latent grid,
     729 tokens would take most of the computing time."""
+    guider_channels: int = Field(0, ge=0, multiple_of=4, exclude_if=lambda channels: not channels)
+    """Width of a small convolutional encoder in the guider of the codec ``pixels``. 0: none. Without it, a cell sees only its
+    own piece of a drawn line."""
+    snr_shift: float = Field(1.0, gt=0, exclude_if=lambda shift: shift == 1.0)
+    """The schedule's ``snr_shift_scale``. With more noise, the model has to use its inputs sooner."""
 
 
 class ModelConfig(Section):
@@ -166,6 +171,12 @@ class DataConfig(Section):
     shrink: Literal[1, 3, 5, 15] = 1
     """Make the latent cells this many times as wide and high, for machines without a GPU. Works only with the codec
     ``pixels``. The 60×90 cells become 20×30, 12×18 or 4×6."""
+    keep_shrunk: bool = Field(False, exclude_if=lambda keep: not keep)
+    """With ``shrink``: shrink the drawings too, and keep up to 1 GiB of shrunk batches in memory. This pays if
+    ``batch.micro`` is 1."""
+    reorder: bool = Field(False, exclude_if=lambda reorder: not reorder)
+    """Play each sample from a random latent frame, forwards or backwards, so that a stand-in cannot learn a few clips by
+    heart. Works only with the codec ``pixels``."""
     threads: int = Field(2, ge=1)
     """Threads that read samples, per rank; four times as many for remote datasets. One more prepares the batches."""
     prefetch_mib: int = Field(512, ge=1)
@@ -274,13 +285,14 @@ class ValidationConfig(Section):
     """What is measured on held-out clips, before the first step and at regular intervals."""
 
     every: int = Field(200, ge=1)
-    """Steps between validations. The run also validates before its first step and after the last step of each stage."""
+    """Steps between validations. The run also validates before its first step, and early and at the end of each stage."""
     samples: int = Field(16, ge=1)
     """Number of held-out clips whose loss is measured, starting with the first. If there are fewer, all are used."""
     timesteps: tuple[int, ...] = (100, 300, 500, 700, 900)
     """Timesteps at which the loss is measured, from 0 (no noise) to 999 (only noise). The noise is the same every time."""
     videos: int = Field(2, ge=0)
-    """Number of held-out clips that are also generated from noise, and written next to the true clips. 0: none."""
+    """Number of held-out clips that are also generated from noise, written next to the true clips, and scored.
+    One more video is driven by another person. 0: none."""
     video_steps: int = Field(10, ge=1, le=1000)
     """DDIM steps per video. SkyReels-A1's inference code uses 10."""
     guidance: float = Field(3.0, ge=1)
@@ -363,6 +375,8 @@ class OptimizerConfig(Section):
     """Each step reduces the weights by this share times the learning rate."""
     clip_grad_norm: float = Field(1.0, gt=0)
     """Largest norm of the gradient. Larger gradients are scaled down to it."""
+    muon: bool = Field(False, exclude_if=lambda muon: not muon)
+    """Train matrices of up to 65,536 entries with Muon. For stand-in models, and not with the strategy ``fsdp``."""
 
 
 class TrainConfig(Section):
@@ -395,6 +409,10 @@ class TrainConfig(Section):
         names = [stage.name for stage in self.stages]
         if len(set(names)) < len(names):
             raise ValueError(f"two stages have the same name: {', '.join(names)}")
+        if self.data.reorder and self.codec.codec != "pixels":
+            raise ValueError("data.reorder works only with the codec pixels; turn it off")
+        if self.optimizer.muon and any(stage.strategy == "fsdp" for stage in self.stages):
+            raise ValueError("optimizer.muon needs whole matrices; turn it off, or give every stage the strategy ddp")
         return self
 
     @property

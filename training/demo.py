@@ -7,6 +7,7 @@ from typing import Any
 
 from faceloom.shards.repack import repack
 from faceloom.storage.location import AnyPath, location
+from faceloom.training._validating.uses import describe_unused
 
 LEAST_USE = 1.05
 """The model is said to use its landmarks if those of another clip make the held-out loss at least this many times as high."""
@@ -56,7 +57,7 @@ def unlearned(run: AnyPath) -> list[str]:
             f"the model hardly uses its landmarks: the held-out loss is {last['held_out']:.4f}, and only "
             f"{last['held_out_other_landmarks']:.4f} with the landmarks of another clip"
         )
-    return surprises
+    return [*surprises, *describe_unused(last, ["head", "lips"])]
 
 
 def _metrics(run: Path) -> list[dict[str, Any]]:

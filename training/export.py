@@ -288,7 +288,8 @@ def _write_guider(folder: Path, model: PortraitModel, config: TrainConfig) -> No
         vae.save_pretrained(folder)
     else:
         assert isinstance(guider, PixelsGuider)
-        _write_model(folder, "PixelsGuider", {"grid": list(guider.grid)}, guider.state_dict())
+        sizes = {"grid": list(guider.grid), **({"channels": guider.channels} if guider.channels else {})}
+        _write_model(folder, "PixelsGuider", sizes, guider.state_dict())
 
 
 def _write_model(folder: Path, kind: str, sizes: Mapping[str, Any], tensors: Mapping[str, Tensor]) -> None:

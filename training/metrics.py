@@ -184,8 +184,11 @@ class Metrics:
         """Report what validation measured after ``step``, e.g. ``held_out`` and ``held_out/t0100``."""
         if self._file:
             self._write(step, values)
-            shown = ", ".join(f"{name} {value:.4g}" for name, value in values.items() if "/" not in name)
+            shown = ", ".join(_describe_value(name, values) for name in values if "/" not in name)
             self._display.line(f"step {step}: {shown}")
+            for kind in ("self/", "cross/"):
+                if scores := [f"{name} {value:.3g}" for name, value in values.items() if name.startswith(kind)]:
+                    self._display.line(f"step {step}: {', '.join(scores)}")
 
     def say(self, line: str) -> None:
         """Print a line on the terminal."""
@@ -237,6 +240,11 @@ class Metrics:
             if not self._unwritten:
                 self._unwritten = True
                 self._display.line(f"the run's metrics cannot be written: {error}; training continues")
+
+
+def _describe_value(name: str, values: Mapping[str, float]) -> str:
+    low, high = values.get(f"{name}/low"), values.get(f"{name}/high")
+    return f"{name} {values[name]:.4g}" + ("" if low is None else f" ({low:.3g} to {high:.3g})")
 
 
 def _summary(values: Mapping[str, float]) -> str:

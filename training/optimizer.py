@@ -5,11 +5,14 @@ from collections.abc import Iterable
 import torch
 from torch import nn
 
+from faceloom.training._muon import Muon
 from faceloom.training.config import OptimizerConfig, StageConfig
 
 
 def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.optim.AdamW:
     """AdamW over ``parameters``. Set its learning rate before every step with :func:`set_learning_rate`."""
+    if config.muon:
+        return Muon(parameters, config)
     return torch.optim.AdamW(
         list(parameters),
         lr=0.0,

@@ -30,6 +30,9 @@ from faceloom.training._left_out import LeftOut
 from faceloom.training._lora.base import base_digest, describe_mode, find_base, other_drawings_note
 from faceloom.training._lora.layers import add_adapter, check_trainable
 from faceloom.training._steering.course import set_course
+from faceloom.training._validating.cadence import find_first_verdict, list_due_steps
+from faceloom.training._validating.strangers import find_strangers
+from faceloom.training._validating.uses import describe_unused, list_taught
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
@@ -57,6 +60,11 @@ from faceloom.training.validation import Validation
 _SAVING_S = 7200.0
 _VALIDATING_S = 7200.0
 """Seconds that a rank may spend in these phases before the run is ended."""
+
+_UNCHECKED = (
+    "note: this run is unchecked: nothing tells whether the model learns to use its inputs; set people aside with `faceloom "
+    "shards repack DATASET --out training --shuffle 0 --hold-out-people 0.02`, and add --held-out training-held-out"
+)
 
 T = TypeVar("T")
 
@@ -133,6 +141,8 @@ class _Run:
                 note = overlap_note(self._job.data, self._job.held_out)
                 if note is not None:
                     metrics.say(note)
+            if self._job.held_out is None and position.step < steps:
+                metrics.say(_UNCHECKED)
             if self._left_out.note is not None and position.step < steps:
                 metrics.say(self._left_out.note)
             is_new = checkpoint is self._course.start
@@ -185,6 +195,7 @@ class _Run:
         if checkpoint is not None:
             stage.load(self._checkpoints, checkpoint)
         validator = self._validator(stage, data, schedule, metrics, heartbeat)
+        validated = list_due_steps(config.validation, at, position.step - position.stage_step)
         reporter = Reporter(metrics, config.metrics.every, world, config.metrics.every_s)
         with data.batches(config.batch.micro, world.rank, world.world, position.consumed) as batches:
             with reporter.paused():
@@ -213,7 +224,7 @@ class _Run:
                         self._upload()
                         self._checkpoints.save(position.step, stage.state(), facts)
                     self._checkpoints.poll()
-                    if not stopping and (last or position.step % config.validation.every == 0):
+                    if not stopping and position.stage_step in validated:
                         validator(position)
         heartbeat.beat(position.step, "finishing the checkpoint", _SAVING_S)
         self._checkpoints.close()
@@ -255,14 +266,23 @@ class _Run:
         config = self._config.validation
         held_out = HeldOut(self._job.held_out, data.recipe, self._left_out.held_out)
         validation = Validation(config, held_out, schedule, self._world, stage.dtype, self._job.out)
+        strangers = _on_first_rank(self._world, partial(find_strangers, self._job.held_out, held_out, config.samples))
+        taught = list_taught(stage.config, stage.trained)
+        if "face" in taught and not strangers:
+            metrics.say(f"note: {self._job.held_out} seems to show one person, so the use of face tokens is unchecked")
 
         def validate(position: Position) -> None:
             heartbeat.beat(position.step, "validating", _VALIDATING_S)
             average = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
             with average:
-                metrics.log_validation(position.step, validation.losses(stage.model))
+                values = validation.losses(stage.model) | validation._measure_uses(stage.model, strangers)
                 if config.videos:
-                    validation.videos(stage.model, position.step)
+                    values |= validation._score_videos(stage.model, position.step, strangers)
+            metrics.log_validation(position.step, values)
+            if position.stage_step >= find_first_verdict(stage.config) and not self._job.rehearsal:
+                when = f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
+                for sentence in describe_unused(values, taught, position.stage_step == stage.config.steps):
+                    metrics.say(f"warning: {when}, {sentence}")
 
         return validate
 

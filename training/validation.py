@@ -1,16 +1,23 @@
 """Quality of a model on held-out clips: losses that can be compared over a run, and videos to look at."""
 
+import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
+from faceloom.errors import UserError
+from faceloom.shards._format.derivatives import DRIVEN_BY
 from faceloom.shards._format.storage import make_folder
 from faceloom.storage.location import AnyPath, location
+from faceloom.training._validating.cadence import list_noisy_timesteps
+from faceloom.training._validating.redrawing import Redrawer, mask_face_and_mouth
+from faceloom.training._validating.uses import INPUTS, compare_losses, summarise_ratios
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.config import ValidationConfig
 from faceloom.training.diffusion.conditioning import Inputs, model_inputs
@@ -20,7 +27,9 @@ from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.ema import reshard
 from faceloom.training.encoding.codec import Codec, load_codec
 from faceloom.training.ranks.parallel import World
-from faceloom.training.validation_video import write_comparison
+from faceloom.training.validation_video import _make_panels, _write_panels
+
+logger = logging.getLogger(__name__)
 
 _NOTHING_BUT_NOISE = 999
 _INPUTS = {"landmarks": ("landmarks", "renders"), "face": ("face_tokens",)}
@@ -51,6 +60,8 @@ class Validation:
         self._world = world
         self._dtype = dtype
         self._out = location(out)
+        self._frozen: dict[str, tuple[Tensor, Tensor]] = {}
+        self._told: set[str] = set()
 
     def losses(self, model: nn.Module) -> dict[str, float]:
         """The training loss on held-out clips at fixed timesteps, without dropout. The result is the same on all ranks.
@@ -94,14 +105,70 @@ class Validation:
         its guider encodes), the true clip and the generated one. The noise is the same every time. Each rank writes the
         videos of its own clips, and returns their paths. On a GPU, the VAE decodes in tiles.
         """
-        folder = self._out / "validation" / f"step-{step:08d}"
-        written = []
-        codec = None
+        return [path for path, _, _ in self._film(model, step, None)]
+
+    def _measure_uses(self, model: nn.Module, strangers: Mapping[int, int]) -> dict[str, float]:
+        """The ratios of :mod:`faceloom.training._validating.uses`. ``strangers`` pairs clips with clips of other people."""
+        count, redrawer = min(self._config.samples, len(self._held_out)), Redrawer(self._held_out)
+        found = torch.zeros(count, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
-            for number, own in self._turns(min(self._config.videos, len(self._held_out))):
+            for number, own in self._turns(count):
+                fields = self._held_out._read_landmarks(number)
+                frozen, masks = (
+                    self._freeze(fields, redrawer),
+                    mask_face_and_mouth(fields, self._held_out.recipe.data.shrink),
+                )
+                face = self._held_out.prepared([strangers[number]], 0).face_tokens if number in strangers else None
+                for timestep in list_noisy_timesteps(self._config):
+                    losses = compare_losses(model, self._inputs(number, timestep), frozen, face, masks)
+                    if own:
+                        found[number] += losses
+        dist.all_reduce(found)
+        return summarise_ratios((found[..., 1] / found[..., 0]).cpu().numpy())
+
+    def _freeze(self, fields: Mapping[str, Any], redrawer: Redrawer) -> tuple[Tensor, Tensor] | None:
+        frozen = self._frozen.get(fields["__key__"])
+        with self._doing_without("uses_head and uses_lips"):
+            frozen = frozen or redrawer.freeze(fields)
+            if self._held_out.recipe.landmarks == "cached":  # latents are small, and slow to make
+                self._frozen[fields["__key__"]] = frozen
+        return frozen
+
+    def _score_videos(self, model: nn.Module, step: int, strangers: Mapping[int, int]) -> dict[str, float]:
+        """Write the :meth:`videos`, and one that a stranger drives. Returns their scores, as ``self/…`` and ``cross/…``."""
+        from faceloom.training._validating.scores import average_scores, score_video
+
+        mine = []
+        for _, driver, panels in self._film(model, step, strangers.get(0)):
+            reference, _, true, made = panels.values()
+            end = self._held_out._read_landmarks(driver)["meta.json"]["n_valid"]
+            driven = slice(int(self._held_out.recipe.data.layout == "ref1+48"), end)
+            with self._doing_without("the scores of the videos"):
+                scores = score_video(made[driven], true[driven], reference[0])
+                mine.append({f"{'self' if 'truth' in panels else 'cross'}/{name}": scores[name] for name in scores})
+        ranks: list[Any] = [None] * self._world.world
+        dist.all_gather_object(ranks, mine)
+        return average_scores([video for rank in ranks for video in rank])
+
+    def _film(
+        self, model: nn.Module, step: int, stranger: int | None
+    ) -> Iterator[tuple[Path, int, dict[str, np.ndarray]]]:
+        """Write this rank's videos, and yield their paths, driving clips and panels. A ``stranger`` also drives clip 0."""
+        pairs = [(number, number) for number in range(min(self._config.videos, len(self._held_out)))]
+        pairs += [] if stranger is None else [(0, stranger)]
+        folder, codec = self._out / "validation" / f"step-{step:08d}", None
+        with _evaluating(model):
+            for turn, own in self._turns(len(pairs)):
+                number, driver = pairs[turn]
                 prepared = self._held_out.prepared([number], _NOTHING_BUT_NOISE).to(self._world.device)
                 arguments = model_inputs(prepared, self._schedule, None, self._dtype).arguments
                 landmarks = next(arguments[name] for name in _INPUTS["landmarks"] if name in arguments)
+                name = prepared.clip_ids[0] if driver == number else None
+                if driver != number:
+                    with self._doing_without("the video that another person drives"):
+                        portrait, motion = map(self._held_out._read_landmarks, (number, driver))
+                        landmarks = Redrawer(self._held_out).retarget(portrait, motion).to(landmarks)
+                        name = portrait["__key__"] + DRIVEN_BY + motion["__key__"]
                 latents = sample(
                     model,
                     {**self._schedule_config, "_class_name": DDIM},
@@ -112,13 +179,22 @@ class Validation:
                     steps=self._config.video_steps,
                     guidance=self._config.guidance,
                 )
-                if own:
+                if own and name:
                     codec = codec or self._load_codec()
+                    panels = _make_panels(codec, self._held_out, number, driver, landmarks, latents, prepared.scale)
                     make_folder(folder)
-                    path = folder / f"{prepared.clip_ids[0]}.mp4"
-                    write_comparison(path, codec, self._held_out, number, landmarks, latents, prepared.scale)
-                    written.append(path)
-        return written
+                    _write_panels(path := folder / f"{name}.mp4", panels)
+                    yield path, driver, panels
+
+    @contextmanager
+    def _doing_without(self, result: str) -> Iterator[None]:
+        """A file that only validation needs must not end a run."""
+        try:
+            yield
+        except UserError as error:
+            if result not in self._told:
+                self._told.add(result)
+                logger.warning("validation leaves out %s: %s", result, error)
 
     def _load_codec(self) -> Codec:
         config = self._held_out.recipe.codec

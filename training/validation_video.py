@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from faceloom.shards._format.storage import write_atomic
-from faceloom.shards.schema import FPS, WIDTH
+from faceloom.shards.schema import FPS, HEIGHT, WIDTH
 from faceloom.shards.video import encode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.batches.datasets import HeldOut
@@ -25,25 +25,35 @@ def write_comparison(
     drawings uint8 [1, 49, 480, 720, 3]. ``latents`` float32 [1, F, 16, h, w] are its output, ``scale`` times those of
     ``codec``. Shrunk latents are enlarged.
     """
-    truth = held_out.frames(number)
+    _write_panels(path, _make_panels(codec, held_out, number, number, landmarks, latents, scale))
+
+
+def _make_panels(
+    codec: Codec, held_out: HeldOut, number: int, driver: int, landmarks: Tensor, latents: Tensor, scale: float
+) -> dict[str, np.ndarray]:
+    """The four videos by caption. ``driver`` is the clip whose motion the landmarks have."""
+    truth = held_out.frames(driver)
     drawn = (
-        landmarks[0].cpu().numpy()
+        np.stack([cv2.resize(frame, (WIDTH, HEIGHT)) for frame in landmarks[0].cpu().numpy()])
         if landmarks.dtype == torch.uint8
         else whole_frames(codec.decode_landmarks, landmarks, scale)
     )
-    panels = {
+    return {
         "reference": np.broadcast_to(held_out.reference(number), truth.shape),
         "landmarks": drawn,
-        "truth": truth,
+        "truth" if driver == number else "driver": truth,
         "generated": whole_frames(codec.decode, latents, scale),
     }
-    heading = np.concatenate([_caption(name) for name in panels], axis=1)
+
+
+def _write_panels(path: AnyPath, panels: dict[str, np.ndarray]) -> None:
+    heading = np.concatenate([_make_caption(name, WIDTH) for name in panels], axis=1)
     frames = (
         np.concatenate([heading, np.concatenate(pictures, axis=1)]) for pictures in zip(*panels.values(), strict=True)
     )
     write_atomic(location(path), encode_video(frames, FPS))
 
 
-def _caption(text: str) -> np.ndarray:
-    bar = np.zeros((_CAPTION_PX, WIDTH, 3), np.uint8)
+def _make_caption(text: str, width: int) -> np.ndarray:
+    bar = np.zeros((_CAPTION_PX, width, 3), np.uint8)
     return np.asarray(cv2.putText(bar, text, (8, 22), cv2.FONT_HERSHEY_SIMPLEX, 0.7, (255, 255, 255), 1, cv2.LINE_AA))

@@ -28,6 +28,12 @@ FOOTAGE = [*_SMALL_FACES, "run.block_clips=4"]
 
 _SHORT = ["stages.base.steps=400", "stages.motion.steps=40", "stages.identity.steps=20", "stages.joint.steps=4"]
 """Overrides of the config ``demo``, for a minute of training."""
+_LONG = [
+    *("data.shrink=3", "data.reorder=true", "validation.videos=0"),
+    *("stages.base.steps=60", "stages.motion.steps=100", "stages.identity.steps=5", "stages.joint.steps=900"),
+    "stages.joint.trainable=[guider, transformer]",
+]
+"""Overrides of the config ``stand_in``. A real face needs finer cells, which leaves little time for the base."""
 
 
 @commands.command("demo", epilog="Example: faceloom demo --out demo")
@@ -63,7 +69,7 @@ def demo(
     # Each command loads its own part. Loading all of them here reports misspelt keys before the first command starts.
     for part, kind in (("curate", CurationConfig), ("encode", EncodeConfig), ("train", TrainConfig)):
         config.load(kind, "demo", of[part])
-    animation = config.load(AnimateConfig, "demo", of["animate"])
+    animation = config.load(AnimateConfig, "stand_in", of["animate"])
     console = text_console()
     dataset, run = out / "dataset", out / "run"
     encoder = _face_encoder(of["curate"], console)
@@ -75,7 +81,7 @@ def demo(
     page, sheets = out / "audit.html", out / "contact-sheets"
     list(inspect(dataset, sheets))
     drawn, moved = landmark_videos(dataset, out / "videos", out / "landmarks")
-    _train(dataset, run, [*_SHORT, f"data.face_tokens={encoder}", *of["train"]], None, console)
+    _train(dataset, run, "demo", [*_SHORT, f"data.face_tokens={encoder}", *of["train"]], None, console)
 
     console.print()
     for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
@@ -119,10 +125,10 @@ def _long_training(out: Path, of: dict[str, list[str]], animation: "AnimateConfi
     from faceloom.training.demo import split, unlearned
 
     dataset, training, held_out, run = out / "dataset", out / "training", out / "held-out", out / "run"
-    curating = ["face.encoder=patches", *of["curate"]]
+    curating = ["face.encoder=patches", "copies.keep=all", *of["curate"]]
     _make_dataset(DEMO_MAN, out, "demo", curating, of["encode"], out, console)
     split(dataset, training, held_out, held_out_keys())
-    _train(training, run, of["train"], held_out, console)
+    _train(training, run, "stand_in", [*_LONG, *of["train"]], held_out, console)
     animated = out / "animated"
     results = animate_held_out(run, dataset, held_out_keys(), animated, animation)
     console.print(results_table(results))
@@ -173,16 +179,16 @@ def goes_on(manifest: Path, dataset: Path, settings: str, curating: list[str], e
     return not (plan.finished and problems_of(dataset))
 
 
-def _train(data: Path, run: Path, overrides: list[str], held_out: Path | None, console: Console) -> None:
+def _train(data: Path, run: Path, source: str, overrides: list[str], held_out: Path | None, console: Console) -> None:
     """Start the training run ``run``, or resume it. A run that cannot be resumed is moved out of the way."""
     if run.exists():
         try:
-            train(data=[data], out=run, source="demo", overrides=overrides, held_out=held_out, resume=True)
+            train(data=[data], out=run, source=source, overrides=overrides, held_out=held_out, resume=True)
         except (UserError, CheckFailed):
             _set_aside(run, console)
         else:
             return
-    train(data=[data], out=run, source="demo", overrides=overrides, held_out=held_out)
+    train(data=[data], out=run, source=source, overrides=overrides, held_out=held_out)
 
 
 def _set_aside(folder: Path, console: Console) -> None:

@@ -21,6 +21,8 @@ from faceloom.storage.location import is_remote, location
 
 logger = getLogger(__name__)
 
+DRIVEN_BY = ".driven-by."
+"""Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
 Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin"]
 

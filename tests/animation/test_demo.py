@@ -14,7 +14,7 @@ GOOD: Results = {
             "truth_lip_gap_correlation": 0.8,
             "truth_expression": 0.03,
             "truth_pose_deg": 2.0,
-            FACE_SHARE: 0.9,
+            FACE_SHARE: 0.97,
         },
         "still": {
             "truth_mae": 15.0,
@@ -53,7 +53,7 @@ def test_nothing_is_said_of_clips_that_are_nearer_to_the_truth_and_whose_lips_fo
         (
             FACE_SHARE,
             0.05,
-            "the correlation of their gaps is 0.8, and a face is found in a share of 0.475",
+            "the correlation of their gaps is 0.8, and a face is found in a share of 0.51",
         ),
     ],
 )

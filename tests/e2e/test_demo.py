@@ -334,20 +334,22 @@ def _meta(sample: dict[str, object]) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3600)  # 4 770 steps take about 20 minutes on two idle cores
-def test_the_long_training_learns_and_animates_what_it_has_not_seen(tmp_path: Path) -> None:
+@pytest.mark.timeout(3600)
+def test_the_long_training_learns_to_move_the_lips(tmp_path: Path) -> None:
     """Margins are several times what seeds make of a difference."""
     faceloom("demo", "--long", "--out", tmp_path / "demo")
     long = tmp_path / "demo/long"
     lines = [json.loads(line) for line in (long / "run/metrics.jsonl").read_text().splitlines()]
     first, *_, last = [line for line in lines if "held_out" in line]
     assert last["held_out"] < 0.5 * first["held_out"]
-    assert last["held_out_other_landmarks"] > 1.01 * last["held_out"]
+    assert min(last["uses_head/low"], last["uses_lips/low"]) > 1.1
 
     results = json.loads((long / "animated/summary.json").read_text())
     assert set(results) == set(held_out_keys())
     error = {maker: mean(results, maker, "truth_mae") for maker in MAKERS}
     assert error["animated"] < min(error["still"], error["noise"])
+    assert mean(results, "animated", "truth_lip_gap_correlation") >= 0.7
+    assert mean(results, "animated", "face_share") >= 0.95
     for name in results:
         stem = Path(name).stem
         made = decode_video((long / f"animated/{stem}.mp4").read_bytes())

@@ -63,11 +63,8 @@ def _compressed(number: int) -> tuple[bytes, bytes]:
     return video, _jpeg(frames[REFERENCE_FRAME])
 
 
-def sample_of(number: int) -> dict[str, Any]:
-    """The fields of a sample for the MediaPipe backend, decoded."""
-    random = np.random.default_rng(number)
-    points = np.repeat(random.uniform(0.4, 0.6, (1, LANDMARKS, 3)), FRAMES, axis=0)
-    points[:OWN_FRAMES] += np.linspace(0.1, 0, OWN_FRAMES)[:, None, None]
+def describe_sample(number: int) -> dict[str, Any]:
+    """Its ``meta.json``, and arrays of zeros."""
     sample = {name: value for name, value in blank_sample(clip(number)).items() if not name.startswith("smirk")}
     sample["meta.json"] |= {
         "n_valid": OWN_FRAMES,
@@ -78,6 +75,15 @@ def sample_of(number: int) -> dict[str, Any]:
         "face_encoder": "patches",
         "flow": {"p995": FLOW_P995},
     }
+    return sample
+
+
+def sample_of(number: int) -> dict[str, Any]:
+    """The fields of a sample for the MediaPipe backend, decoded."""
+    random = np.random.default_rng(number)
+    points = np.repeat(random.uniform(0.4, 0.6, (1, LANDMARKS, 3)), FRAMES, axis=0)
+    points[:OWN_FRAMES] += np.linspace(0.1, 0, OWN_FRAMES)[:, None, None]
+    sample = describe_sample(number)
     video, reference = _compressed(number)
     flow = FLOW_P995 * random.uniform(0, 1.2, (LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH))
     flow[OWN_FRAMES // 4 + 1 :] = 0
@@ -91,13 +97,13 @@ def sample_of(number: int) -> dict[str, Any]:
     }
 
 
-def write_base(root: Path, blocks: Sequence[Sequence[bool]] = BLOCKS) -> DatasetRecord:
+def write_base(root: Path, blocks: Sequence[Sequence[bool]] = BLOCKS, make=None, numbers=range(1000)) -> DatasetRecord:
     """A finished dataset that ``faceloom verify`` finds whole; clips are numbered through, True ones are kept."""
     root.mkdir(parents=True)
-    files, numbers = [], iter(range(1000))
+    files, numbers = [], iter(numbers)
     for part, kept in enumerate(blocks):
         rows = [(next(numbers), keep) for keep in kept]
-        samples = [(clip(n).clip_id, sample_of(n)) for n, keep in rows if keep]
+        samples = [(clip(n).clip_id, (make or sample_of)(n)) for n, keep in rows if keep]
         encoded = [(key, {name: encode_field(name, v) for name, v in sample.items()}) for key, sample in samples]
         files.append(write_layer(root, part, BASE_LAYER, encoded))
         decisions = [Decision(clip(n), Kept() if keep else Rejected("motion", 0.1, 1.0)) for n, keep in rows]

@@ -21,12 +21,13 @@ def test_a_takedown_names_the_run_and_deletes_its_videos_of_these_samples(tmp_pa
     job = test_run.job(root, out := tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}], validation=validation)
     test_run.run(tmp_path / "ranks", 1, [job])
     first, second = clip(0).clip_id, clip(1).clip_id
+    videos = {first, second, f"{first}.driven-by.{second}"}
     (mine := next(out.glob("validation/*")) / "mine.mp4").touch()
 
-    assert take_down("2.mp4") == ([], True, {first, second})
-    assert take_down("0.mp4") == ([str(out)], False, {first, second})
-    assert take_down("0.mp4", "--everywhere") == ([str(out)], True, {second})
+    assert take_down("2.mp4") == ([], True, videos)
+    assert take_down("1.mp4") == ([str(out)], False, videos)
+    assert take_down("1.mp4", "--everywhere") == ([str(out)], True, {first})
     shutil.rmtree(root / "derivatives")  # as with a run of a released version
-    assert take_down("1.mp4", out) == ([str(out)], True, set())
+    assert take_down("0.mp4", out) == ([str(out)], True, set())
     assert mine.exists()
     assert list(out.glob("checkpoints/step-*"))

@@ -260,7 +260,7 @@ def test_data_and_a_run_behind_urls_give_the_bits_of_those_in_folders(
     copy = s3.get_folder("run", tmp_path / "run")
     assert_same_bits(copy, pair / "whole")
     assert names(copy) == names(pair / "whole") | {"validation"}
-    assert len([*copy.glob("validation/step-*/*.mp4")]) == 3
+    assert len([*copy.glob("validation/step-*/*.mp4")]) == 3 * 2
     assert not s3.count(r"HEAD .*\.tar")
     assert len([*(tmp_path / "cache").glob("*.ranges")]) == len([*dataset.rglob("*.tar")])
 

@@ -1,6 +1,7 @@
 """The data for training: datasets that fit the configuration, as endless prepared batches or, if held out, by number."""
 
 import contextlib
+import dataclasses
 import functools
 import queue
 import threading
@@ -25,13 +26,15 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
+from faceloom.training.batches._reordering import reorder
+from faceloom.training.batches._shrunk import Prepare, keep_shrunk
 from faceloom.training.batches.loss_weight import InertWatch
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
 from faceloom.training.batches.randomness import Chances, Shapes, draw, draw_held_out
 from faceloom.training.config import CodecConfig, Layout, ReferenceConfig, RenderConfig
 from faceloom.training.encoding.codec import load_codec
-from faceloom.training.encoding.drawings import _get_reference_frame
+from faceloom.training.encoding.drawings import _get_reference_frame, _list_landmark_fields
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import fetch_vae
 from faceloom.training.networks.guider import latent_scale
@@ -97,7 +100,9 @@ class TrainingData:
     def _prepare(self, raw: dict[str, Any]) -> Prepared:
         recipe = self.recipe
         chances = Chances(recipe.face_dropout, recipe.landmark_dropout, recipe.reference.dropout)
-        return self._preparer(raw, draw(recipe.seed, raw["__position__"].tolist(), self._shapes, chances))
+        positions = raw["__position__"].tolist()
+        batch = self._preparer(raw, draw(recipe.seed, positions, self._shapes, chances))
+        return reorder(batch, recipe.seed, positions) if recipe.data.reorder else batch
 
 
 class Batches:
@@ -197,10 +202,11 @@ class HeldOut:
         recipe = _with_layout(recipe, origin)
         self.recipe = replace(recipe, reference=ReferenceConfig(), face_dropout=0.0, landmark_dropout=0.0)
         self._fields = needed_fields(self.recipe, origin.backend)
-        (self._dataset,) = open_datasets([root], (*self._fields, "video.mp4"), recipe.data, left_out)
+        fields = dict.fromkeys([*self._fields, *_list_landmark_fields(origin.backend), "video.mp4"])
+        (self._dataset,) = open_datasets([root], tuple(fields), recipe.data, left_out)
         if not len(self._dataset):
             raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
-        self._preparer, self._render = _preparer(self.recipe, origin), origin.landmarks
+        self._preparer, self._origin = _preparer(self.recipe, origin), origin
         self._shapes = _shapes(_list_filled([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:
@@ -228,11 +234,17 @@ class HeldOut:
         return np.asarray(frames[self._reference_frame(number)])
 
     def _reference_frame(self, number: int) -> int:
-        return _get_reference_frame(self._dataset.read_file(number, "meta.json"), self._render)
+        return _get_reference_frame(self._dataset.read_file(number, "meta.json"), self._origin.landmarks)
 
-    def _read(self, number: int) -> dict[str, Any]:
+    def _read_landmarks(self, number: int) -> dict[str, Any]:
+        """The fields that a sample's drawings are made from."""
+        read = functools.partial(self._read, fields=_list_landmark_fields(self._origin.backend))
+        sample = self._dataset._read_or_other(number, read)
+        return {name: value.numpy() if torch.is_tensor(value) else value for name, value in sample.items()}
+
+    def _read(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:
         sample: dict[str, Any] = {"__key__": self._dataset.key(number)}
-        for field in self._fields:
+        for field in fields or self._fields:
             if field in self._dataset.arrays:
                 dtype, shape = self._dataset.arrays[field]
                 sample[field] = torch.empty(shape, dtype=dtype)
@@ -249,6 +261,7 @@ class _LayerOrigin:
     backend: BackendName
     landmarks: RenderConfig
     layout: Layout
+    codec: dict[str, Any] = dataclasses.field(compare=False)
 
     def __str__(self) -> str:
         return f"{self.backend}, {self.landmarks.mode}, {self.landmarks.style}, {self.layout}"
@@ -288,6 +301,7 @@ def _read_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerO
         backend=base.config.get("landmarks", {}).get("backend", "mediapipe"),
         landmarks=RenderConfig.model_validate(layer.config["landmarks"]),
         layout=layout,
+        codec=layer.config["codec"],
     )
 
 
@@ -372,11 +386,12 @@ def _with_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     return replace(recipe, data=recipe.data.model_copy(update={"layout": origin.layout}))
 
 
-def _preparer(recipe: Recipe, origin: _LayerOrigin) -> Preparer:
+def _preparer(recipe: Recipe, origin: _LayerOrigin) -> Prepare:
     backend: Backend | None = None
     if recipe.landmarks == "rendered":
         backend = load_backend(origin.backend, "landmarks: rendered, in a stage")
-    return Preparer(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
+    preparer = Preparer(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
+    return keep_shrunk(preparer, recipe) if recipe.data.keep_shrunk else preparer
 
 
 def _shapes(dataset: ShardedDataset, recipe: Recipe) -> Shapes:

@@ -15,7 +15,7 @@ from faceloom.shards.video import decode_video
 from faceloom.training.batches.loss_weight import sample_weight
 from faceloom.training.batches.randomness import Draws, choose
 from faceloom.training.config import CodecConfig, DataConfig, ReferenceConfig, RenderConfig, WeightConfig
-from faceloom.training.encoding.drawings import LANDMARK_FIELDS, draw_landmarks
+from faceloom.training.encoding.drawings import _list_landmark_fields, draw_landmarks
 from faceloom.training.encoding.shrink import shrunk
 
 Landmarks = Literal["cached", "rendered"]
@@ -134,7 +134,7 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     if recipe.landmarks == "cached":
         latents.append("landmark_latents")
     else:
-        base += [name for name in LANDMARK_FIELDS if backend == "smirk" or not name.startswith("smirk")]
+        base += _list_landmark_fields(backend)
     if recipe.weight.variant == "face":
         base.append("landmarks.u16.npy")
     if recipe.reference.frame != "stored":

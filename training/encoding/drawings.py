@@ -7,7 +7,7 @@ import numpy as np
 
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw_clip
-from faceloom.landmarks.record import to_crop
+from faceloom.landmarks.record import LandmarkRecord, to_crop
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import Layout, RenderConfig
@@ -27,6 +27,10 @@ REFERENCE_STYLE = "a1_2d"
 """The style in which SkyReels-A1's inference draws the landmarks of the reference, whatever the style of the other frames."""
 
 
+def _list_landmark_fields(backend: str) -> list[str]:
+    return [name for name in LANDMARK_FIELDS if backend == "smirk" or not name.startswith("smirk")]
+
+
 def _get_reference_frame(meta: Mapping[str, Any], config: RenderConfig) -> int:
     """The frame of a sample that stands for the portrait."""
     return 0 if config._starts_at_reference else int(meta["reference_frame"])
@@ -42,19 +46,30 @@ def draw_landmarks(
     MediaPipe found in the reference frame, in :data:`REFERENCE_STYLE`. Raises ``ValueError`` if the sample was recorded for
     another backend.
     """
+    return _draw_points(_place_points(fields, backend, config), fields, config, layout)
+
+
+def _place_points(
+    fields: Mapping[str, Any], backend: Backend, config: RenderConfig, driver: LandmarkRecord | None = None
+) -> np.ndarray:
+    """The points to draw [T, 478, 2], in px of the crop. With a ``driver``, the sample's face moves as that one does."""
     meta = fields["meta.json"]
     if meta["landmark_backend"] != backend.name:
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
-    record = record_of(fields)
-    frame = _get_reference_frame(meta, config)
-    reference = record.frames(slice(frame, frame + 1))
-    points = backend.own(record) if config.mode in ("self", "first") else backend.onto(record, reference)
+    record, frame = record_of(fields), _get_reference_frame(meta, config)
+    if driver is None and config.mode in ("self", "first"):
+        return _move_into_crop(backend.own(record), meta)
+    return _move_into_crop(backend.onto(driver or record, record.frames(slice(frame, frame + 1))), meta)
 
-    def in_crop(normalised: np.ndarray) -> np.ndarray:
-        return to_crop(normalised, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
 
-    drawn = draw_clip(in_crop(points), HEIGHT, WIDTH, config.style)
-    drawn = np.concatenate([drawn, np.repeat(drawn[-1:], FRAMES - len(drawn), axis=0)])
+def _draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: RenderConfig, layout: Layout) -> np.ndarray:
+    drawn = draw_clip(points_px[np.arange(FRAMES).clip(max=len(points_px) - 1)], HEIGHT, WIDTH, config.style)
     if layout == "ref1+48":
-        drawn[:1] = draw_clip(in_crop(reference.points), HEIGHT, WIDTH, REFERENCE_STYLE)
+        meta = fields["meta.json"]
+        reference = record_of(fields).points[[_get_reference_frame(meta, config)]]
+        drawn[:1] = draw_clip(_move_into_crop(reference, meta), HEIGHT, WIDTH, REFERENCE_STYLE)
     return drawn
+
+
+def _move_into_crop(normalised: np.ndarray, meta: Mapping[str, Any]) -> np.ndarray:
+    return to_crop(normalised, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))

@@ -117,11 +117,12 @@ def _latents(frames: np.ndarray) -> np.ndarray:
 
 def _quarter_colours(frames: np.ndarray) -> np.ndarray:
     """Mean Y, Co, Cg of each 4×4 px of uint8 [T, H, W, 3]: float32 [T, H/4, W/4, 3]."""
-    rows = np.add.reduce([frames[:, y::QUARTER] for y in range(QUARTER)], dtype=np.int32)
-    total = np.add.reduce([rows[:, :, x::QUARTER] for x in range(QUARTER)])
-    red, green, blue = np.moveaxis(total - 128 * QUARTER**2, -1, 0)
+    size = frames.shape[2] // QUARTER, frames.shape[1] // QUARTER
+    # The mean of 16 whole numbers is exact in float32.
+    means = [cv2.resize(frame.astype(np.float32), size, interpolation=cv2.INTER_AREA) for frame in frames]
+    red, green, blue = np.moveaxis(np.stack(means) - 128, -1, 0)
     colours = np.stack([red + 2 * green + blue, 2 * (red - blue), 2 * green - red - blue], -1)
-    return colours.astype(np.float32) / (4 * 128 * QUARTER**2)
+    return np.asarray(colours / (4 * 128))
 
 
 def _by_latent(values: np.ndarray) -> np.ndarray:

@@ -65,6 +65,9 @@ def _lines(plan: TrainPlan) -> Iterator[str]:
             f"{plan.days:.1f} days on {machines.gpus} × {machines.kind}, whose peak is {(machines.peak or 0) / 1e12:g} "
             f"TFLOP/s. The MFU is {source}. Startup, validation and checkpoints are not included."
         )
+    training = sum(stage.steps * stage.step_flops for stage in plan.stages)
+    share = sum(stage.validation_flops for stage in plan.stages) / training
+    yield f"With --held-out, validation adds {share:.1%} to the model's operations. The codec and the scores come on top."
     yield (
         "Memory: weights, gradients and optimizer state are exact. Activations are the peak of what autograd keeps for one "
         "micro-batch, computed on torch's meta device with fused attention. CUDA itself and memory fragmentation come on "

@@ -9,6 +9,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
 from faceloom.training._lora.layers import add_adapter
+from faceloom.training._validating.cadence import count_passes, list_due_steps
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.estimates.flops import count_flops, forward_flops, peak_flops
 from faceloom.training.estimates.memory import (
@@ -64,6 +65,8 @@ class StagePlan:
     """Total bytes on each GPU if ``parallel.activation_checkpointing`` were off, or on if it is off."""
     mfu: float | None = None
     """The ``speed/mfu`` that a run reports if its steps take ``step_s``."""
+    validation_flops: int = 0
+    """Operations of the model in all validations of the stage, on all GPUs."""
 
     @property
     def memory_total(self) -> int:
@@ -162,6 +165,8 @@ def _plan_stage(
         chosen, other = other, chosen
     # The backward pass reaches the guider only after it has finished the blocks.
     peak = {"activations": chosen + caches} if chosen + caches > guiders else {"activations of the guider": guiders}
+    earlier = sum(each.steps for each in config.stages[: config.stages.index(stage)])
+    validations = len(list_due_steps(config.validation, stage, earlier))
     made = StagePlan(
         name=stage.name,
         steps=stage.steps,
@@ -176,6 +181,7 @@ def _plan_stage(
         memory=memory | peak,
         memory_otherwise=sum(memory.values()) + max(other + caches, guiders),
         mfu=mfu if rate else None,
+        validation_flops=validations * machines.gpus * count_passes(config.validation, machines.gpus) * flops.forward,
     )
     return made, trained
 

@@ -16,6 +16,7 @@ from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.pixels import BLACK, CHROMA_GAIN, DETAIL_GAIN, DRAWING_GAIN, LUMA_GAIN, QUARTER
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.encoding.vae import load_vae, read_config
+from faceloom.training.networks._drawing_encoder import DrawingEncoder
 from faceloom.training.networks.device_dtype import DeviceAndDtype
 
 _FRAMES_AT_A_TIME = 8
@@ -47,11 +48,15 @@ class PixelsGuider(DeviceAndDtype):
 
     It only provides something to train in place of the real guider's encoder. ``grid`` is (h, w) of the latents it returns.
     If that is coarser than cells of 8×8 px, they are reduced by :func:`faceloom.training.encoding.shrink.shrunk`.
+    With ``channels``, a :class:`DrawingEncoder` of that width takes the place of the convolution.
     """
 
-    def __init__(self, grid: tuple[int, int]) -> None:
+    def __init__(self, grid: tuple[int, int], channels: int = 0) -> None:
         super().__init__()
-        self.grid = grid
+        self.grid, self.channels = grid, channels
+        if channels:
+            self.encoder = DrawingEncoder(grid, channels)
+            return
         self.conv = nn.Conv3d(CHANNELS, CHANNELS, kernel_size=3, padding=1)
         nn.init.zeros_(self.conv.weight)
         if self.conv.bias is not None:
@@ -59,10 +64,17 @@ class PixelsGuider(DeviceAndDtype):
 
     def forward(self, pixels: Tensor) -> Tensor:
         """``pixels`` [B, 3, 4F−3, H, W] → latents [B, 16, F, *grid]."""
-        latents = drawing_latents(pixels)
-        latents = shrunk(latents, latents.shape[-2] // self.grid[0]).to(self.conv.weight.dtype)
-        learned: Tensor = self.conv(latents)
-        return latents + learned
+        if self.channels:
+            # Pooling gives the same latents several times as fast, but with other last bits.
+            frames = pixels.transpose(1, 2).flatten(0, 1)
+            quarters = functional.avg_pool2d(frames, pixels.shape[-1] * QUARTER // (CELL * self.grid[1]))
+            quarters = quarters.unflatten(0, (len(pixels), -1)).transpose(1, 2)
+            latents = _subtract_black(_encode_quarters(quarters))
+            learned: Tensor = self.encoder(quarters.to(self.dtype))
+        else:
+            latents = shrunk(drawing_latents(pixels), pixels.shape[-2] // (CELL * self.grid[0]))
+            learned = self.conv(latents.to(self.dtype))
+        return latents.to(self.dtype) + learned
 
 
 class PictureEncoder(nn.Module):
@@ -103,7 +115,11 @@ def pixel_latents(pixels: Tensor) -> Tensor:
     # Means first, because there are 16 times as many pixels. `avg_pool3d` would copy frames in their stored memory layout.
     *outer, height, width = pixels.shape
     fine = pixels.reshape(*outer, height // QUARTER, QUARTER, width // QUARTER, QUARTER)
-    quarters = fine.mean(dim=(-1, -3), dtype=torch.float32)
+    return _encode_quarters(fine.mean(dim=(-1, -3), dtype=torch.float32))
+
+
+def _encode_quarters(quarters: Tensor) -> Tensor:
+    """Mean colours of the cells' quarters [B, 3, 4F−3, 2h, 2w] → latents [B, 16, F, h, w]."""
     r, g, b = (((quarters + 1) * 127.5 - 128) / 128).unbind(1)
     luma, orange, green = (r + 2 * g + b) / 4, (r - b) / 2, (2 * g - r - b) / 4
     rows = luma[..., 0::2] + luma[..., 1::2]
@@ -121,7 +137,10 @@ def pixel_latents(pixels: Tensor) -> Tensor:
 
 def drawing_latents(pixels: Tensor) -> Tensor:
     """Like :func:`pixel_latents`, but for drawn landmarks, as the codec's ``encode_landmarks`` encodes them."""
-    latents = pixel_latents(pixels)
+    return _subtract_black(pixel_latents(pixels))
+
+
+def _subtract_black(latents: Tensor) -> Tensor:
     return DRAWING_GAIN * (latents - torch.from_numpy(BLACK).to(latents.device))
 
 

@@ -14,7 +14,6 @@ from diffusers import AutoencoderKLCogVideoX, CogVideoXTransformer3DModel
 from diffusers.models.embeddings import get_3d_rotary_pos_embed
 from torch import Tensor, nn
 
-from faceloom.config import values
 from faceloom.errors import UserError
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.training.config import SCRATCH, CodecConfig, ModelConfig
@@ -159,7 +158,7 @@ def load_schedule_config(config: ModelConfig) -> dict[str, Any]:
     Raises :class:`UserError` if the checkpoint has no such file.
     """
     if config.init == SCRATCH:
-        return dict(cogvideox_5b.SCHEDULER)
+        return cogvideox_5b.SCHEDULER | {"snr_shift_scale": config.scratch.snr_shift}
     return read_json(find_pipeline(config.init, "model.init") / "scheduler" / "scheduler_config.json")
 
 
@@ -199,7 +198,7 @@ def _is_cogvideox_5b(model: str) -> bool:
 def _transformer_sizes(config: ModelConfig, pipeline: Path | None, grid: tuple[int, int]) -> dict[str, Any]:
     """Arguments of the transformer. Refuses those that this version of diffusers does not know, and another ``grid``."""
     if config.init == SCRATCH:
-        scratch = values(config.scratch)
+        scratch = config.scratch.model_dump(exclude={"guider_channels", "snr_shift"})
         scratch |= {
             "max_text_seq_length": scratch.pop("face_tokens"),
             "sample_height": grid[0],
@@ -251,11 +250,7 @@ def _build_guider(
 ) -> LandmarkGuider | PixelsGuider:
     source = guider_source(config, codec)
     if codec.codec == "pixels":
-        with torch.device(device):
-            guider = PixelsGuider(grid)
-        if device == "cpu":
-            _load_stand_in(guider, source, required=config.guider is not None)
-        return guider
+        return _build_stand_in(config, source, grid, device)
     if device == "meta":
         with torch.device("meta"):
             vae = AutoencoderKLCogVideoX(**_vae_sizes(source))
@@ -279,15 +274,19 @@ def _vae_sizes(source: str) -> Mapping[str, Any]:
         raise
 
 
-def _load_stand_in(guider: PixelsGuider, source: str, *, required: bool) -> None:
-    """Load the guider that an earlier run with the codec ``pixels`` trained, if ``source`` holds one."""
+def _build_stand_in(config: ModelConfig, source: str, grid: tuple[int, int], device: str) -> PixelsGuider:
+    """The guider that an earlier run with the codec ``pixels`` trained, if ``source`` holds one, or else a new one."""
     folder = Path(source)
-    config = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
-    if config.get("_class_name") == PixelsGuider.__name__:
+    stored = read_json(folder / CONFIG) if (folder / CONFIG).is_file() else {}
+    is_stored = stored.get("_class_name") == PixelsGuider.__name__
+    with torch.device(device):
+        guider = PixelsGuider(grid, stored.get("channels", 0) if is_stored else config.scratch.guider_channels)
+    if device == "cpu" and is_stored:
         weights = Weights(folder)
         check_fit(source, weights.shapes, _shapes(guider.state_dict()))
         guider.load_state_dict(dict(weights), strict=True, assign=True)
-    elif required:
+    elif device == "cpu" and config.guider is not None:
         raise UserError(
             f"model.guider: {source} holds no guider for the codec pixels; leave model.guider out, or set codec.codec to vae"
         )
+    return guider

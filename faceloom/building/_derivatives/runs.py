@@ -7,6 +7,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards._format.derivatives import DRIVEN_BY
 from faceloom.shards._format.storage import files_below, read_bytes, resolve
 from faceloom.shards._reading.gaps import Gaps
 from faceloom.shards._reading.skipped import KEY
@@ -47,5 +48,8 @@ def list_showing(folder: Path, record: DatasetRecord, going: pa.Table) -> list[P
     """The files below ``folder`` that are named after a sample that is ``going``, or that ``record`` has lost before."""
     gone = Gaps([each.model_copy(update={"doubtful": ()}) for each in record.removals])
     ids = set(going["clip_id"].to_pylist())
-    files = (file for file in files_below(folder) if CLIP_ID.fullmatch(file.stem))
-    return [file for file in files if file.stem in ids or gone.has(file.stem)]
+
+    def shows(name: str) -> bool:
+        return bool(CLIP_ID.fullmatch(name)) and (name in ids or gone.has(name))
+
+    return [file for file in files_below(folder) if any(map(shows, file.stem.split(DRIVEN_BY)))]

@@ -164,3 +164,10 @@ def test_fine_tuning_is_planned_without_the_released_weights(run) -> None:
     assert code == 0
     assert f"{42 * 4 * 2 * 3072 * 32 / 1e6:.3f} M" in said  # two matrices of rank 32 for each projection of attention
     assert "1 × RTX 4090" in said
+
+
+def test_validation_is_counted_and_takes_little_of_the_papers_run() -> None:
+    told = shown(plan(load(TrainConfig, "skyreels_a1"), 32))
+    # 26 validations of 50 passes per GPU. A step has 16 samples per GPU, each worth three to five passes.
+    share = float(re.findall(r"validation adds ([\d.]+)%", told)[0]) / 100
+    assert 26 * 50 / (5000 * 16 * 5) < share < 26 * 50 / (5000 * 16 * 3)

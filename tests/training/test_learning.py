@@ -1,0 +1,89 @@
+"""The short form of ``bench.learning``: training teaches the lips of unseen puppets, and validation knows it."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from bench.learning.puppets import write_puppets
+from bench.learning.scoring import measure_darkness, score_lips
+from faceloom.config import load
+from faceloom.training import stage
+from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.config import TrainConfig
+from faceloom.training.export import export
+from faceloom.training.job import Job
+from faceloom.training.networks.model import PortraitModel
+from faceloom.training.run import train
+from tests.training.processes import start_ranks
+
+SHORT = [
+    *("stages.base.steps=20", "stages.motion.steps=20", "stages.identity.steps=1", "stages.joint.steps=300"),
+    "stages.joint.trainable=[guider, transformer]",
+    *("validation.videos=0", "metrics.tensorboard=false"),
+]
+LEAST_LIPS = 0.5
+
+
+@pytest.fixture(scope="module")
+def puppets(tmp_path_factory, task_file):
+    folder = tmp_path_factory.mktemp("puppets")
+    return write_puppets(folder / "seen", range(6)), write_puppets(folder / "unseen", range(1000, 1003))
+
+
+def learn(puppets, out):
+    config, (seen, unseen) = load(TrainConfig, "stand_in", SHORT), puppets
+    assert train(Job(config, [seen], out))
+    checkpoint = latest_checkpoint(out / "checkpoints")
+    return checkpoint, score_lips(config, checkpoint, unseen, measure_darkness)
+
+
+def validate_on_two_ranks(model, data, out):
+    """What a run of one step prints, and its last validation."""
+    config = load(TrainConfig, "stand_in", [*SHORT, f"model.init={model}", "batch.size=2", "stages.joint.steps=1"])
+    ranks = start_ranks(
+        out, 2, train, Job(config.model_copy(update={"stages": config.stages[-1:]}), [data], out / "run", data)
+    )
+    assert ranks.wait(400) == [0, 0], ranks.outputs()
+    return ranks.outputs(), json.loads((out / "run/metrics.jsonl").read_text().splitlines()[-1])
+
+
+@pytest.mark.timeout(900)
+def test_lips_follow_and_only_still_drawings_get_the_warning(puppets, tmp_path, capfd):
+    checkpoint, found = learn(puppets, tmp_path / "run")
+    assert "this run is unchecked" in capfd.readouterr().out
+    assert found["lips"] > LEAST_LIPS
+    assert abs(found["lips_delayed"]) < 0.3
+
+    model = export(checkpoint.path, "diffusers", tmp_path / "model", verify=True).path
+    told, values = validate_on_two_ranks(model, puppets[1], tmp_path / "good")
+    assert "shows no use" not in told
+    assert 1 < values["uses_lips/low"] < values["uses_lips"] < values["uses_lips/high"]
+
+    still = write_puppets(tmp_path / "still", [1000], lips_move=False)
+    told, _ = validate_on_two_ranks(model, still, tmp_path / "bad")
+    assert told.count("shows no use") == told.count("of stage joint, the model shows no use of the drawn lips") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("fault", ["late", "detached"])
+def test_the_short_form_notices_a_fault(puppets, tmp_path, monkeypatch, fault):
+    make_inputs, encode = stage.model_inputs, PortraitModel.landmark_latents
+
+    def shift(batch, *more):
+        late = (
+            {"landmarks": batch.landmarks.roll(1, 2)}
+            if batch.renders is None
+            else {"renders": batch.renders.roll(4, 1)}
+        )
+        return make_inputs(replace(batch, **late), *more)
+
+    def detach(model, renders):
+        latents = encode(model, renders)
+        return latents.detach() + 0 * latents  # without any gradient, the stage itself would refuse
+
+    monkeypatch.setattr(
+        *(stage, "model_inputs", shift) if fault == "late" else (PortraitModel, "landmark_latents", detach)
+    )
+    assert learn(puppets, tmp_path / "run")[1]["lips"] < LEAST_LIPS

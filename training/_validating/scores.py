@@ -1,0 +1,40 @@
+"""Scores validation videos as ``faceloom evaluate`` scores results."""
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+
+from faceloom.evaluation.compare import against_driver
+from faceloom.evaluation.config import EvaluateConfig
+from faceloom.evaluation.footage import of_frames
+from faceloom.evaluation.networks import _fetch_dlib, load_networks
+from faceloom.evaluation.track import FaceTracker
+from faceloom.evaluation.video import Measurer
+from faceloom.landmarks.landmarker import landmarker_file
+from faceloom.shards.schema import FPS
+
+_METRICS = ("lip_gap_correlation", "expression", "relative_pose_deg", "identity_distance")
+
+
+def score_video(made: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> dict[str, float]:
+    """``face_share``, and the metrics that have a value. Videos are uint8 [T, H, W, 3], and ``reference`` is one frame.
+
+    Raises :class:`UserError` if the landmarker's file is missing.
+    """
+    with FaceTracker(landmarker_file("validation")) as tracker:
+        result = of_frames(made, FPS)
+        face = tracker.track(result)
+        if not face.found.any():
+            return {"face_share": 0.0}
+        # No offset is allowed, because a lag would be a fault of training.
+        measures = against_driver(face, tracker.track(of_frames(driver, FPS)), 0).measures
+        measurer = Measurer(tracker, load_networks(_fetch_dlib(), "cpu"), ["v2"], EvaluateConfig())
+        measures |= measurer._similarities(result, face, reference)
+    scores = {name: each.value for name, each in measures.items() if name in _METRICS and each.value is not None}
+    return {"face_share": float(face.found.mean()), **scores}
+
+
+def average_scores(videos: Sequence[Mapping[str, float]]) -> dict[str, float]:
+    """The mean of each score, over the videos that have it."""
+    names = sorted({name for video in videos for name in video})
+    return {name: float(np.mean([video[name] for video in videos if name in video])) for name in names}

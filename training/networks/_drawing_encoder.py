@@ -1,0 +1,41 @@
+"""A stand-in for the encoder of a VAE in the landmark guider, small enough to train on a CPU."""
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional
+
+from faceloom.training.encoding.latents import CHANNELS, STRIDE
+
+_GAIN = 64
+"""Drawings are thin lines on black."""
+
+
+class DrawingEncoder(nn.Module):
+    """A U-Net of two levels, so that a cell sees the drawing around it. Its output starts at zero."""
+
+    def __init__(self, grid: tuple[int, int], channels: int) -> None:
+        super().__init__()
+        self.grid, wide = grid, 3 * channels // 2
+        self.stem = nn.Conv2d(3, channels // STRIDE, 2, stride=2, bias=False)
+        self.fine = nn.Conv2d(channels, channels, 3, padding=1)
+        self.down = nn.Conv2d(channels, wide, 4, stride=2, padding=1)
+        self.coarse = nn.ModuleList(nn.Conv2d(wide, wide, 3, padding=gap, dilation=gap) for gap in (1, 2))
+        self.up = nn.Conv2d(wide, channels, 1)
+        self.mix = nn.Conv2d(channels, channels, 3, padding=1)
+        self.out = nn.Conv2d(channels, CHANNELS, 3, padding=1, bias=False)
+        nn.init.zeros_(self.out.weight)
+        # The frames of a latent start with equal weights, or few clips would be learnt by the order of their frames.
+        self.fine.weight.data = self.fine.weight.data[:, : channels // STRIDE].repeat(1, STRIDE, 1, 1) / STRIDE**0.5
+
+    def forward(self, quarters: Tensor) -> Tensor:
+        """Mean colours of the cells' quarters [B, 3, 4F−3, 2h, 2w] in [-1, 1] → [B, 16, F, h, w]."""
+        cells = self.stem(_GAIN * (quarters.transpose(1, 2).flatten(0, 1) + 1)).unflatten(0, (len(quarters), -1))
+        cells = torch.cat([cells[:, :1]] * (STRIDE - 1) + [cells], dim=1)  # frame 0 fills latent 0
+        cells = cells.reshape(-1, self.fine.in_channels, *self.grid).contiguous(memory_format=torch.channels_last)
+        fine = functional.silu(self.fine(cells))
+        coarse = functional.silu(self.down(fine))
+        for layer in self.coarse:
+            coarse = coarse + functional.silu(layer(coarse))
+        fine = fine + functional.interpolate(self.up(coarse), self.grid, mode="bilinear")
+        latents: Tensor = self.out(fine + functional.silu(self.mix(fine))).unflatten(0, (len(quarters), -1))
+        return latents.transpose(1, 2)
