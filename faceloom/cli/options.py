@@ -21,7 +21,7 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, lora, skyreels_a1, "
+        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, stand_in, lora, skyreels_a1, "
         "skyreels_a1_mediapipe. `faceloom settings COMMAND` lists all keys.",
     ),
 ]

@@ -644,7 +644,9 @@ class PackedHistory(History):
         changed = {own[key]["tar"] for own in (before, after) for key in own if before.get(key) != after.get(key)}
         if stops == self.tally["stop"] and "restore_backup" not in "".join(self.told[-1:]):
             assert written <= changed
-            assert all(before[key]["tar"] == after[key]["tar"] for key in before.keys() & after.keys())
+            for old, new in ((before[key]["tar"], after[key]["tar"]) for key in before.keys() & after.keys()):
+                # The footage that is left of a forgotten block joins a new block, which may be in a later volume.
+                assert old == new or (self.retired and old.split("-")[1] < new.split("-")[1])
         self.tally["untouched shards"] += len({each["tar"] for each in after.values()} - written) * bool(written)
 
     def check_export(self):

@@ -20,7 +20,7 @@ from tests.training.processes import start_ranks
 SHORT = [
     *("stages.base.steps=20", "stages.motion.steps=20", "stages.identity.steps=1", "stages.joint.steps=300"),
     "stages.joint.trainable=[guider, transformer]",
-    *("validation.videos=0", "metrics.tensorboard=false"),
+    *("data.reorder=true", "validation.videos=0", "metrics.tensorboard=false"),
 ]
 LEAST_LIPS = 0.5
 
@@ -28,7 +28,7 @@ LEAST_LIPS = 0.5
 @pytest.fixture(scope="module")
 def puppets(tmp_path_factory, task_file):
     folder = tmp_path_factory.mktemp("puppets")
-    return write_puppets(folder / "seen", range(6)), write_puppets(folder / "unseen", range(1000, 1003))
+    return write_puppets(folder / "seen", range(12)), write_puppets(folder / "unseen", range(1000, 1003))
 
 
 def learn(puppets, out):

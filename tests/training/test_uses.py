@@ -55,13 +55,13 @@ def test_lips_count_inside_the_mouth_and_the_face_counts_without_the_reference()
 
 
 def test_intervals_are_scipys_and_only_a_stages_end_needs_proof():
-    ratios = np.exp(np.linspace(-0.3, 0.3, 16)[:, None] + [1, 0.03, np.nan])
+    ratios = np.exp(np.linspace(-0.3, 0.3, 16)[:, None] + [1, 0.01, np.nan])
     values = summarise_ratios(ratios)
     low, high = bootstrap([ratios[:, 0]], gmean, method="percentile", rng=1).confidence_interval
     assert [*values.values()][:3] == pytest.approx([np.e, low, high], rel=0.01)
     assert not [*describe_unused(values, ["head", "lips", "face"], is_final=False)]
     (told,) = describe_unused(values, ["head", "lips", "face"])
-    assert "uses_lips is 1.030" in told
+    assert "uses_lips is 1.010" in told
 
 
 def test_stages_teach_the_inputs_whose_readers_they_train():

@@ -75,6 +75,6 @@ def describe_unused(values: Mapping[str, float], taught: Iterable[str], is_final
     """
     for name in taught:
         mean, low, high = (values.get(f"uses_{name}{part}", math.nan) for part in ("", "/low", "/high"))
-        if high < _LEAST_RATIO or (is_final and (mean < _LEAST_RATIO or low <= 1)):
+        if (mean if is_final else high) < _LEAST_RATIO:
             ratio = f"uses_{name} is {mean:.3f} ({low:.3f} to {high:.3f})"
             yield f"the model shows no use of {INPUTS[name]}: {ratio}; {_REMEDIES[name]}"
