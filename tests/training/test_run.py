@@ -113,9 +113,11 @@ def names(run: Path) -> set[str]:
 
 
 def metrics(run: Path) -> list[dict[str, Any]]:
-    """The lines of ``metrics.jsonl`` without what differs between two runs of the same: speed and memory."""
+    """The lines of ``metrics.jsonl`` without speed, memory, and the scores of videos, which only some runs make."""
     lines = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
-    return [{k: v for k, v in line.items() if not k.startswith(("speed/", "memory/"))} for line in lines]
+    return [
+        {k: v for k, v in line.items() if not k.startswith(("speed/", "memory/", "self/", "cross/"))} for line in lines
+    ]
 
 
 def numbers(run: Path) -> dict[str, list[float]]:

@@ -1,13 +1,14 @@
 """Scores validation videos as ``faceloom evaluate`` scores results."""
 
 from collections.abc import Mapping, Sequence
+from functools import cache
 
 import numpy as np
 
 from faceloom.evaluation.compare import against_driver
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
-from faceloom.evaluation.networks import _fetch_dlib, load_networks
+from faceloom.evaluation.networks import Networks, _fetch_dlib, load_networks
 from faceloom.evaluation.track import FaceTracker
 from faceloom.evaluation.video import Measurer
 from faceloom.landmarks.landmarker import landmarker_file
@@ -28,10 +29,15 @@ def score_video(made: np.ndarray, driver: np.ndarray, reference: np.ndarray) -> 
             return {"face_share": 0.0}
         # No offset is allowed, because a lag would be a fault of training.
         measures = against_driver(face, tracker.track(of_frames(driver, FPS)), 0).measures
-        measurer = Measurer(tracker, load_networks(_fetch_dlib(), "cpu"), ["v2"], EvaluateConfig())
+        measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
         measures |= measurer._similarities(result, face, reference)
     scores = {name: each.value for name, each in measures.items() if name in _METRICS and each.value is not None}
     return {"face_share": float(face.found.mean()), **scores}
+
+
+@cache  # a node without a network tries the download only once
+def _load_recogniser() -> Networks:
+    return load_networks(_fetch_dlib(), "cpu")
 
 
 def average_scores(videos: Sequence[Mapping[str, float]]) -> dict[str, float]:

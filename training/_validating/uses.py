@@ -52,7 +52,7 @@ def summarise_ratios(ratios: np.ndarray) -> dict[str, float]:
 
     An input is left out if no clip has a ratio.
     """
-    values = {}
+    values: dict[str, float] = {}
     for name, column in zip(INPUTS, ratios.T, strict=True):
         if len(logs := np.log(column[np.isfinite(column) & (column > 0)])):
             means = np.random.default_rng(0).choice(logs, (_RESAMPLES, len(logs))).mean(axis=1)

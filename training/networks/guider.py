@@ -68,7 +68,7 @@ class PixelsGuider(DeviceAndDtype):
             # Pooling gives the same latents several times as fast, but with other last bits.
             frames = pixels.transpose(1, 2).flatten(0, 1)
             quarters = functional.avg_pool2d(frames, pixels.shape[-1] * QUARTER // (CELL * self.grid[1]))
-            quarters = quarters.unflatten(0, (len(pixels), -1)).transpose(1, 2)
+            quarters = torch.unflatten(quarters, 0, (len(pixels), -1)).transpose(1, 2)
             latents = _subtract_black(_encode_quarters(quarters))
             learned: Tensor = self.encoder(quarters.to(self.dtype))
         else:

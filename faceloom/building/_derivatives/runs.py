@@ -49,7 +49,7 @@ def list_showing(folder: Path, record: DatasetRecord, going: pa.Table) -> list[P
     gone = Gaps([each.model_copy(update={"doubtful": ()}) for each in record.removals])
     ids = set(going["clip_id"].to_pylist())
 
-    def shows(name: str) -> bool:
-        return bool(CLIP_ID.fullmatch(name)) and (name in ids or gone.has(name))
+    def shows(names: list[str]) -> bool:
+        return all(map(CLIP_ID.fullmatch, names)) and any(name in ids or gone.has(name) for name in names)
 
-    return [file for file in files_below(folder) if any(map(shows, file.stem.split(DRIVEN_BY)))]
+    return [file for file in files_below(folder) if shows(file.stem.split(DRIVEN_BY))]
