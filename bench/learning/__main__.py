@@ -65,7 +65,9 @@ def pretrain_with_tokens(job: Job) -> Job:
     """Train a base that reads tokens, as CogVideoX reads text, and discard its projector. Returns the job that remains."""
     config, (base, *others) = job.config, job.config.stages
     base = base.model_copy(update={"face_dropout": 0.1, "trainable": (*base.trainable, r"face\.2\.")})
-    checkpoint = _fit(Job(config.model_copy(update={"stages": (base,)}), job.data, job.out / "pretraining"))
+    checkpoint = _fit(
+        Job(config.model_copy(update={"stages": (base,)}), job.data, job.out / "pretraining", job.held_out)
+    )
     folder = export(checkpoint.path, "diffusers", job.out / "base").path
     unrelated = config.model.model_copy(update={"seed": config.model.seed + 1})
     projector = build_model(unrelated, config.codec, config.data.grid, guider=False).face

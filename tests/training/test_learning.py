@@ -11,7 +11,7 @@ from faceloom.config import load
 from faceloom.training import stage
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.config import TrainConfig
-from faceloom.training.export import export
+from faceloom.training.export import export, trained_weights
 from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel
 from faceloom.training.run import train
@@ -31,10 +31,12 @@ def puppets(tmp_path_factory, task_file):
     return write_puppets(folder / "seen", range(12)), write_puppets(folder / "unseen", range(1000, 1003))
 
 
-def learn(puppets, out):
-    config, (seen, unseen) = load(TrainConfig, "stand_in", SHORT), puppets
+def learn(puppets, out, *more):
+    config, (seen, unseen) = load(TrainConfig, "stand_in", [*SHORT, *more]), puppets
     assert train(Job(config, [seen], out))
     checkpoint = latest_checkpoint(out / "checkpoints")
+    # This layer starts at zero. The lips do not tell, because the whole transformer can learn them without it.
+    assert trained_weights(checkpoint, ema=False)["guider.encoder.out.weight"].any(), "the guider learnt nothing"
     return checkpoint, score_lips(config, checkpoint, unseen, measure_darkness)
 
 
@@ -67,9 +69,8 @@ def test_lips_follow_and_only_still_drawings_get_the_warning(puppets, tmp_path, 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("fault", ["late", "detached"])
-def test_the_short_form_notices_a_fault(puppets, tmp_path, monkeypatch, fault):
-    make_inputs, encode = stage.model_inputs, PortraitModel.landmark_latents
+def test_the_short_form_notices_late_landmarks(puppets, tmp_path, monkeypatch):
+    make_inputs = stage.model_inputs
 
     def shift(batch, *more):
         late = (
@@ -79,11 +80,19 @@ def test_the_short_form_notices_a_fault(puppets, tmp_path, monkeypatch, fault):
         )
         return make_inputs(replace(batch, **late), *more)
 
+    monkeypatch.setattr(stage, "model_inputs", shift)
+    assert learn(puppets, tmp_path / "run")[1]["lips"] < LEAST_LIPS
+
+
+@pytest.mark.slow
+def test_the_short_form_notices_a_guider_without_gradient(puppets, tmp_path, monkeypatch):
+    encode = PortraitModel.landmark_latents
+
     def detach(model, renders):
         latents = encode(model, renders)
         return latents.detach() + 0 * latents  # without any gradient, the stage itself would refuse
 
-    monkeypatch.setattr(
-        *(stage, "model_inputs", shift) if fault == "late" else (PortraitModel, "landmark_latents", detach)
-    )
-    assert learn(puppets, tmp_path / "run")[1]["lips"] < LEAST_LIPS
+    learn(puppets, tmp_path / "sound", "stages.joint.steps=2")
+    monkeypatch.setattr(PortraitModel, "landmark_latents", detach)
+    with pytest.raises(AssertionError, match="the guider learnt nothing"):
+        learn(puppets, tmp_path / "run", "stages.joint.steps=2")
