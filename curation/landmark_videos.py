@@ -14,7 +14,6 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
-from faceloom.landmarks._travel import list_last_seen
 from faceloom.landmarks.backend import BackendName, load_backend
 from faceloom.landmarks.drawing import STYLES, draw
 from faceloom.landmarks.face_reader import FaceReader
@@ -92,8 +91,8 @@ def retarget(
 ) -> None:
     """Write ``out``: the frames of ``driving``, the portrait, and its landmarks moving like the person in the driving video.
 
-    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled; in longer ones, the drawing
-    holds still. All pictures have 480 lines. ``report`` gets progress and notes. Frames are decoded again instead of being
+    The driving video is sampled at 12 fps. Gaps of up to three frames without a face are filled; longer ones show no
+    landmarks. All pictures have 480 lines. ``report`` gets progress and notes. Frames are decoded again instead of being
     kept, so that memory does not grow with the length of the video. Raises
     :class:`UserError` that names the file if one cannot be read or shows no face.
     """
@@ -117,10 +116,9 @@ def retarget(
     report(f"found it in {int(driver.found.sum())} of {len(driver)} frames; drawing the landmarks")
     if smoothed:
         driver = smooth(driver)
-    held = list_last_seen(np.asarray(np.isfinite(driver.points).all(axis=(1, 2))))
     still = scaled(image)
     height, width = still.shape[:2]
-    points_px = backend.onto(driver, reference)[held] * np.array([width, height], np.float32)
+    points_px = backend.onto(driver, reference) * np.array([width, height], np.float32)
     panels = (
         np.concatenate([scaled(frame), still, draw(px, height, width, style)], axis=1)
         for frame, px in zip(FrameReader(probed).frames(shown), points_px, strict=True)

@@ -26,6 +26,8 @@ from faceloom.landmarks.record import LandmarkRecord
 
 _CENSUS = CensusConfig(tiles=4)  # tiles need no further model
 _SAME_CUT_S = 1.0
+_LEAST_LEVELS = 25
+"""How much some part of the picture changes at a cut. The hue of black clothes may flip although nothing is seen."""
 _TOLD_CUTS = 5
 _TURNED_DEG = 20
 
@@ -79,7 +81,7 @@ class Casting:
         for start, cast in zip(self._starts, self._casts, strict=True):
             shared = [(main, others) for main, others in zip(cast.main, cast.others, strict=True) if main and others]
             if len(shared) >= min(2, len(cast.main)) > 0:  # one look may take a hand for a face
-                main, others = shared[0]
+                main, others = sorted(shared, key=lambda look: len(look[1]))[len(shared) // 2]
                 left = sum(other.box.centre < main.box.centre for other in others)
                 place = "on the left" if not left else "on the right" if left == len(others) else "in the middle"
                 since = f" from {start / self._fps:.1f} s" if start else ""
@@ -121,7 +123,8 @@ class Casting:
         ordered, lasting = np.unique(cuts), []
         for group in np.split(ordered, np.flatnonzero(np.diff(ordered) > _SAME_CUT_S * self._fps) + 1) if cuts else ():
             changes = [cv2.norm(self._views[group[0] - 1], self._views[at], cv2.NORM_L1) for at in group]
-            if changes[-1] > max(changes) / 2:
+            peak = cv2.norm(self._views[group[0] - 1], self._views[group[-1]], cv2.NORM_INF)
+            if changes[-1] > max(changes) / 2 and peak >= _LEAST_LEVELS:
                 lasting.append(int(group[0]))
         return lasting
 

@@ -71,3 +71,9 @@ def test_a_turned_start_is_told_with_a_better_one(man, reader):
     (note,) = describe_start("a.mp4", motion, portrait, 2, reader)
     assert note.endswith("start it at 1.5 s")
     assert not describe_start("a.mp4", motion.frames(slice(None, None, -1)), portrait, 2, reader)
+
+
+def test_a_flip_of_the_hue_of_black_is_no_cut(man, prepared):
+    frames = np.stack([stage((man[0], 0, 1.3))] * 8)
+    frames[:4, :, 240:], frames[4:, :, 240:] = (9, 3, 0), (0, 3, 9)
+    assert not prepared([*frames]).notes

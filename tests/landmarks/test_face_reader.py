@@ -36,7 +36,7 @@ def seen(task_file, encoder, monkeypatch):
         record = blank_record(1, *picture.shape[1::-1])
         points = record.points.copy()
         points[0, 0, :2], points[0, 1, :2] = low, high
-        monkeypatch.setattr(face_reader, "extract", lambda *_: replace(record, points=points))
+        monkeypatch.setattr(face_reader, "extract", lambda *_, **__: replace(record, points=points))
         reader.moving(lambda: [picture]) if video else reader.still(picture)
         return given[-1][0].permute(1, 2, 0).numpy() * 255
 
