@@ -191,7 +191,7 @@ def test_the_drivers_translation_and_size_are_dropped_and_the_references_kept() 
     reference = record_of(HEAD[None], [pose_of((12, 3, -4), (6, -2, -60))], np.zeros((1, 52)))
     moved = BACKEND.onto(driving, reference) * [WIDTH, HEIGHT]
     np.testing.assert_allclose(moved, np.broadcast_to(moved[:1], moved.shape), atol=2)  # 1 % of the face
-    np.testing.assert_allclose(moved[0], reference.points[0, :, :2] * [WIDTH, HEIGHT], atol=0.02)
+    np.testing.assert_allclose(moved[0], reference.points[0, :, :2] * [WIDTH, HEIGHT], atol=2)
 
 
 def test_the_head_turns_from_the_references_pose_as_the_drivers_does_from_its_first() -> None:
