@@ -29,7 +29,9 @@ from faceloom.shards._format.decisions import deciding
 from faceloom.shards._format.leases import taking_down
 from faceloom.shards._format.ledger_reading import LEDGER
 from faceloom.shards._format.measures import catalogue_measures
+from faceloom.shards._format.places import fragments
 from faceloom.shards._format.receipts import (
+    COLUMNS,
     RECEIPTS_FOLDER,
     SPARED,
     KeptOut,
@@ -293,3 +295,9 @@ def _same_file_name(ledger: pa.Table, names: Sequence[str]) -> list[str]:
     files = {Path(name).name for name in names if not any(equal(column, name).any() for column in known)}
     keys = ledger["source_key"].unique().drop_null().to_pylist() if files else []
     return [key for key in keys if key.rpartition("/")[2] in files][:5]
+
+
+def surely_lacks(root: Path, sources: KeptOut) -> bool:
+    """Whether no row is of these ``sources``. Without checksums, one may be there under another name."""
+    blocks = (rows for _, rows in fragments(root, [*COLUMNS]))
+    return all("file_checksum" in rows.column_names and not sources.rows(rows).any() for rows in blocks)

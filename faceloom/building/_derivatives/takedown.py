@@ -15,10 +15,9 @@ from faceloom.building._takedown import Beside
 from faceloom.curation.exports._record import read_record
 from faceloom.errors import UserError
 from faceloom.host._plural import counted
-from faceloom.shards._format.places import fragments
-from faceloom.shards._format.receipts import COLUMNS, RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
+from faceloom.shards._format.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards._format.storage import remove_files, resolve
-from faceloom.shards._removing.takedown import Found, Request, find, take_down
+from faceloom.shards._removing.takedown import Found, Request, find, surely_lacks, take_down
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._archives.index import remove_indexes
 
@@ -205,11 +204,7 @@ class Takedown:
         )
         if not (is_origin and request.sources and request == Request(request.sources)):
             return False
-        blocks = (rows for _, rows in fragments(root, [*COLUMNS]))
-        # Without checksums, a source may be there under another name.
-        return all(
-            "file_checksum" in rows.column_names and not KeptOut(self.findings.keys).rows(rows).any() for rows in blocks
-        )
+        return surely_lacks(root, KeptOut(self.findings.keys))
 
     def _had_samples(self, run: Made) -> bool:
         if any(run.entry.name in receipt.runs for receipt in self.findings.done):
